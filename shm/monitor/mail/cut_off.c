@@ -1,5 +1,15 @@
 /* SPDX-License-Identifier: MIT */
-/* Decide whether this host is cut off from all receivers, by the failures since the last reply. */
+/*
+ * Decide whether this host is cut off from all receivers, as by a firewall or a broken resolver.
+ * Single domains are unreachable all the time, so this file counts different failures during a
+ * *silence*: the time since the last reply of any receiver. Three kinds count:
+ *
+ * - a *lost* domain, which has replied before;
+ * - an *unknown* domain, which never has, if its message was queued during the silence;
+ * - an attempt at the relay, the next hop for all mail.
+ *
+ * Any reply ends the silence and resets the counts. Times are in seconds on the caller's clock.
+ */
 #include "shm/monitor/mail/cut_off.h"
 
 #include "base/macros.h"
@@ -16,6 +26,7 @@ enum {
     FIRST_ATTEMPT_S = 290,
 };
 
+/* The domains that were tried lately. A failed one is not counted again until it has replied. */
 static struct domain {
     struct cached cached;
     enum { DOMAIN_NEW, DOMAIN_REPLIED, DOMAIN_FAILED } state;
@@ -23,12 +34,12 @@ static struct domain {
 
 /* The failures since the last reply of any receiver. */
 static struct silence {
-    int64_t replied_at; /* 0: there was none yet */
-    int64_t first_at;   /* when has_enough_failures() became true */
-    int64_t last_at;
-    int64_t lost;     /* failed domains that had replied before */
-    int64_t unknown;  /* other failed domains, counted only for new mail */
-    int64_t at_relay; /* failed attempts at the relay */
+    int64_t replied_at;   /* 0: there was none yet */
+    int64_t enough_since; /* when has_enough_failures() became true */
+    int64_t last_at;      /* the last failure */
+    int64_t lost;         /* failed domains that had replied before */
+    int64_t unknown;      /* other failed domains, counted only for new mail */
+    int64_t at_relay;     /* failed attempts at the relay */
 } silence;
 
 static bool has_enough_failures(void) {
@@ -66,11 +77,12 @@ void cut_off_note(const char *domain_name, const struct delivery_result *result,
         return;
     }
 
+    /* Forget the counts if the failure before this one is too long ago. */
     if (now_s - silence.last_at > FAILURE_LIFETIME_S) {
-        silence = (struct silence){.replied_at = silence.replied_at, .first_at = now_s};
+        silence = (struct silence){.replied_at = silence.replied_at, .enough_since = now_s};
     }
     if (!has_enough_failures()) {
-        silence.first_at = now_s;
+        silence.enough_since = now_s; /* this failure may be the one that is enough */
     }
     silence.last_at = now_s;
     if (result->is_relay) {
@@ -93,7 +105,7 @@ void cut_off_forget_relay(void) {
 }
 
 int64_t cut_off_seconds(int64_t now_s) {
-    const int64_t silent_s = now_s - silence.first_at;
+    const int64_t silent_s = now_s - silence.enough_since;
     if (!has_enough_failures() || silent_s < SILENCE_S) {
         return 0;
     }

@@ -8,9 +8,10 @@
  */
 #include "shm/monitor/mail/delivery_result.h"
 
-/** @param result  its reply is not NULL */
+/** Record the end of one delivery attempt. result->reply must not be NULL. */
 void cut_off_note(const char *domain_name, const struct delivery_result *result, int64_t now_s);
 
+/** Forget the failures at the relay, because the operator has replaced or removed it. */
 void cut_off_forget_relay(void);
 
 /** Return for how long this host has been cut off; 0: it is not. */

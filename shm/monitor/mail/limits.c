@@ -1,6 +1,14 @@
 /* SPDX-License-Identifier: MIT */
-/* Turn the explanation of a connection into a compact view of its limits, and answer the questions
- * that holders of slots ask of it. */
+/*
+ * Turn the library's explanation of a connection into a compact *view* of its limits, and answer
+ * the questions that holders of slots ask of it. Each enforced limit becomes a *bound*.
+ *
+ * A view also has two keys, with which a holder groups connections that have the same limits. Each
+ * key is a sum of the hashes of counters' names, so the order of the limits does not matter.
+ *
+ * A limit is *closed* if no released slot would open it. A rate limit is *exhausted* if it admits
+ * again only after the caller's timeout. Waiting is *futile* in both cases.
+ */
 #include "shm/monitor/mail/limits.h"
 
 #include <string.h>
@@ -20,6 +28,7 @@ bool limits_omit_invalid_name(slotshare *handle, struct slotshare_connection *co
     struct slotshare_step step[SLOTSHARE_STEPS];
 
     for (size_t i = 0; i < ARRAY_SIZE(names); i++) {
+        /* Test each name alone, in the place of the host. */
         const struct slotshare_connection to = {.host = *names[i]};
         if (slotshare_explain_steps(handle, &to, step) == SLOTSHARE_ENAME) {
             *names[i] = NULL;
@@ -46,7 +55,7 @@ bool has_limit(const struct slotshare_explanation *why) {
     return false;
 }
 
-/* ---- the snapshot ---- */
+/* ---- the view ---- */
 
 uint64_t limits_hash_name(const char *name) {
     return XXH3_64bits(name, strlen(name));
@@ -69,7 +78,8 @@ static bool is_closed(slotshare *handle, const struct slotshare_limit *limit) {
     return slotshare_stat_segment(handle, &stat) == SLOTSHARE_OK && stat.drained;
 }
 
-/* A long rate limit refuses for a moment whenever the bridge must store more of it on the disk. */
+/* Return whether a rate limit admits now, or will in a moment. A quota refuses briefly whenever
+ * the bridge must write its usage to disk again. */
 static bool rate_admits_soon(slotshare *handle, const struct slotshare_limit *rate) {
     enum { SOON_MS = 100 };
     struct slotshare_segment_stat stat;
@@ -89,7 +99,7 @@ static size_t name_length(const char *name) {
 
 /* slotshare_message_for() needs the names, and a slot stores only short ones. */
 static bool slot_can_store_names(const struct slotshare_connection *to) {
-    enum { TERMINATORS = 3 };
+    enum { TERMINATORS = 3 }; /* one for each name */
     const size_t length =
         name_length(to->binding) + name_length(to->domain) + name_length(to->host);
 
@@ -112,6 +122,14 @@ static void add_to_key_and_units(struct limits_view *view, const struct bound *b
     }
     view->units |= 1U << bound->unit;
     view->has_quota |= bound_counts_accepted(bound);
+}
+
+/* Bit 0 is always set, because the key 0 means that no bound counts messages. The other bits are
+ * the sum of the ids. */
+static uint64_t add_to_message_key(uint64_t key, uint64_t id) {
+    const uint64_t in_use_bit = 1;
+
+    return (key + (id & ~in_use_bit)) | in_use_bit;
 }
 
 void limits_from_explanation(slotshare *handle, const struct slotshare_connection *to,
@@ -147,8 +165,7 @@ void limits_from_explanation(slotshare *handle, const struct slotshare_connectio
         }
 
         if (is_limited && !limit->observed && bound_counts_messages(&bound)) {
-            /* The key is never 0, and is the same in any order of the limits. */
-            out->message_key = (out->message_key + (bound.id & ~UINT64_C(1))) | 1;
+            out->message_key = add_to_message_key(out->message_key, bound.id);
             out->can_count_later &= limit->waiting == 0 && rate_admits_soon(handle, limit);
         }
     }
@@ -188,7 +205,7 @@ bool limits_any_enforced_with_unit(const struct limits_view *limits, enum slotsh
     return false;
 }
 
-/* ---- is waiting in vain? ---- */
+/* ---- whether waiting is futile ---- */
 
 /* In a cluster, this host can get a larger share, unless the hosts have used the whole limit. */
 static bool is_exhausted_rate(const struct bound *bound, int64_t wait_ms) {

@@ -1,11 +1,11 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * A typed snapshot of the limits that apply to a connection. struct slotshare_explanation is made
- * for people, and has 20 kB of text. Holders of slots and adapters decide from this view instead:
- * whether to wait, whether to reserve a message, and which mail goes next.
+ * A typed view of the limits that apply to a connection. struct slotshare_explanation is meant
+ * to be printed, and has 20 kB of text. Holders of slots and adapters decide from this view
+ * instead: whether to wait, whether to reserve a message, and which mail goes next.
  *
- * A snapshot is only advice. Whether a connection gets a slot is always decided by the library.
+ * A view is only advice. Whether a connection gets a slot is always decided by the library.
  */
 #include <stdbool.h>
 #include <stdint.h>
@@ -75,7 +75,7 @@ const struct bound *limits_find_futile(const struct limits_view *limits, int64_t
 
 /** @return a closed limit; NULL: none */
 static inline const struct bound *limits_find_closed(const struct limits_view *limits) {
-    return limits_find_futile(limits, -1);
+    return limits_find_futile(limits, /* wait_ms = */ -1);
 }
 
 /** As limits_find_futile(), for callers that wait for the operator to open a closed limit.
@@ -131,7 +131,7 @@ struct slotshare_detail limits_read_details(slotshare *handle, const struct slot
 /** Does a limit apply to the connection or to messages in it? */
 bool has_limit(const struct slotshare_explanation *why);
 
-/** section: as in struct slotshare_limit */
+/** Return whether a limit of this section applies. section: as in struct slotshare_limit */
 bool limits_have_section(const struct slotshare_explanation *why, const char *section);
 
 /** A limit names a receiver if its section does not apply to an arbitrary one.

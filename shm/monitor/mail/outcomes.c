@@ -1,6 +1,13 @@
 /* SPDX-License-Identifier: MIT */
-/* Add up the outcomes of delivery attempts, and recognise replies that concern only one
- * mailbox. */
+/*
+ * Add up the outcomes of delivery attempts, store the last reply of a receiver, and recognise
+ * replies that concern only one mailbox, such as
+ *
+ *     550 5.1.1 <a@example.net>: user unknown
+ *
+ * Such a reply says nothing about whether the receiver accepts other mail. "5.1.1" is the enhanced
+ * status code of RFC 3463.
+ */
 #include "shm/monitor/mail/outcomes.h"
 
 #include <fnmatch.h>
@@ -18,19 +25,23 @@ int64_t mail_outcomes_attempts(const int64_t counts[MAIL_OUTCOMES]) {
 
 bool mail_reply_refuses_mailbox(const char *reply) {
     /* "????" is the reply code and its separator, which precede the enhanced status code. */
-    static const char *const patterns[] = {"????[45].2.[1-4] *",
-                                           "????[45].1.[1236] *",
-                                           "????5.1.10 *",
-                                           "????[45].3.4 *",
-                                           "????5.4.1 *recipient address rejected*",
-                                           "552*size*",
-                                           "????5.5.0 *mailbox*",
-                                           "*mailbox not found*",
-                                           "*user unknown*",
-                                           "*unknown user*",
-                                           "*no such user*",
-                                           "*recipient address rejected: need fully-qualified*",
-                                           "*recipient address must contain a domain*"};
+    static const char *const patterns[] = {
+        "????[45].2.[1-4] *", /* a mailbox is disabled or full, a message too long, or a list broken
+                               */
+        "????[45].1.[1236] *", /* a bad mailbox, system or syntax of the destination, or it has
+                                  moved */
+        "????5.1.10 *",        /* the domain has a null MX (RFC 7505) */
+        "????[45].3.4 *",      /* the message is too big for the system */
+        "????5.4.1 *recipient address rejected*",
+        "552*size*",
+        "????5.5.0 *mailbox*",
+        "*mailbox not found*",
+        "*user unknown*",
+        "*unknown user*",
+        "*no such user*",
+        "*recipient address rejected: need fully-qualified*",
+        "*recipient address must contain a domain*",
+    };
 
     /* The same codes and words can be about the sender, and that concerns all mail. */
     if (strcasestr(reply, "sender address") != NULL) {
@@ -51,6 +62,7 @@ void mail_outcomes_set_reply(struct mail_outcomes *outcomes, const char *reply, 
         length--;
     }
 
+    /* Keep printable ASCII. White space becomes a space, and any other byte a question mark. */
     for (size_t i = 0; i < length; i++) {
         if (reply[i] >= ' ' && reply[i] <= '~') {
             outcomes->reply[i] = reply[i];
@@ -62,7 +74,8 @@ void mail_outcomes_set_reply(struct mail_outcomes *outcomes, const char *reply, 
     outcomes->reply_at = at;
 }
 
-/* A run of failures counts only if none of the other mail was accepted after it began. */
+/* Combine the two runs of failures. Each counts only if the other side has accepted no mail
+ * since that run began. */
 static void add_failures(struct mail_outcomes *sum, const struct mail_outcomes *more) {
     if (sum->failing_since < more->accepted_at) {
         sum->failures = 0;

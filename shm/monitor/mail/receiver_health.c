@@ -1,6 +1,14 @@
 /* SPDX-License-Identifier: MIT */
-/* Follow the run of failures at each receiver, and report those that accept no mail. The header
- * has the rule. */
+/*
+ * Find the receivers that accept no mail. The header has the rule.
+ *
+ * Each receiver has a *run*: its failures since it last accepted a message. receiver_health_note()
+ * decides to which receivers an attempt belongs, and ends or extends their runs.
+ * receiver_health_report() lists the receivers whose run is long enough.
+ *
+ * The state is in static tables of a fixed size. When one is full, a new receiver displaces one
+ * that was not used for long (shm/util/cache.h).
+ */
 #include "shm/monitor/mail/receiver_health.h"
 
 #include <stdio.h>
@@ -12,20 +20,20 @@
 #include "shm/util/cache.h"
 
 enum {
-    FAILURES = 4, /* after so many failed sessions, Postfix defers further mail untried */
-    FAILURES_OF_DOMAIN = 100, /* failed messages needed at a domain that no limit names */
-    PATIENCE_S = 120,         /* a receiver is not failing for so long after it has accepted mail */
-    GREYLISTING_S = 900,      /* replies 4xx count only once they have lasted so long */
+    FAILURES_NEEDED = 4, /* after so many failed sessions, Postfix defers further mail untried */
+    FAILURES_NEEDED_OF_DOMAIN = 100, /* failed messages needed at a domain that no limit names */
+    PATIENCE_S = 120,    /* a receiver is not failing for so long after it has accepted mail */
+    GREYLISTING_S = 900, /* replies 4xx count only once they have lasted so long */
 };
 
 /* The failures since a receiver has last accepted mail. All 0: there is none. */
 struct run {
-    int64_t began_at, last_at;
-    uint32_t failed[FAILURES_OF_DOMAIN]; /* hashes of the first messages */
-    size_t count;                        /* different messages that have failed, up to `needed` */
-    size_t needed;                       /* so many make the receiver failing */
-    size_t firm;                         /* attempts that had no 4xx reply */
-    struct mail_failing shown;           /* its entry in the report */
+    int64_t began_at, last_at;                  /* the first and the last failure */
+    uint32_t failed[FAILURES_NEEDED_OF_DOMAIN]; /* hashes of the first messages */
+    size_t count;              /* different messages that have failed, up to `needed` */
+    size_t needed;             /* so many make the receiver failing */
+    size_t firm;               /* attempts without a 4xx reply, which cannot be greylisting */
+    struct mail_failing shown; /* its entry in the report */
 
     /* The names of the last attempt. */
     char binding[SLOTSHARE_BINDING_MAX + 1];
@@ -34,7 +42,7 @@ struct run {
 
 struct receiver {
     struct cached cached;
-    int64_t patient_until;
+    int64_t patient_until; /* it is not failing before this time, because it has accepted mail */
     struct run run;
 };
 
@@ -46,6 +54,7 @@ static struct receiver other_domains; /* all that no limit names, as one receive
 static struct receiver named_limits[256];
 static struct receiver domains[512];
 
+/* Return `text`, or `other` if it is NULL or empty. */
 static const char *text_or(const char *text, const char *other) {
     return text != NULL && *text != '\0' ? text : other;
 }
@@ -116,8 +125,8 @@ static bool is_failing(const struct receiver *receiver, int64_t now_s) {
 
 /* ---- who the receiver is ---- */
 
-static struct receiver *find_or_add(struct receiver *table, size_t count, const char *name,
-                                    int64_t now_s) {
+static struct receiver *find_or_add_receiver(struct receiver *table, size_t count, const char *name,
+                                             int64_t now_s) {
     const uint64_t key = limits_hash_name(name);
     struct receiver *receiver = cache_place(table, count, sizeof *table, key);
 
@@ -131,9 +140,10 @@ static struct receiver *find_or_add(struct receiver *table, size_t count, const 
 /* Note the attempt at each limit that names its receiver. @return false: there is none */
 static bool note_at_named_limits(slotshare *handle, const struct delivery_result *result,
                                  int64_t now_s) {
-    const struct slotshare_connection anywhere = {result->to.binding, "any.invalid", "any.invalid"};
+    const struct slotshare_connection anywhere = {
+        .binding = result->to.binding, .domain = "any.invalid", .host = "any.invalid"};
     struct slotshare_explanation limits;
-    struct slotshare_explanation common;
+    struct slotshare_explanation common; /* the limits that apply to any receiver */
 
     if (handle == NULL || slotshare_explain(handle, &result->to, &limits) != SLOTSHARE_OK ||
         slotshare_explain(handle, &anywhere, &common) != SLOTSHARE_OK) {
@@ -143,7 +153,8 @@ static bool note_at_named_limits(slotshare *handle, const struct delivery_result
     /* A section can have several limits. Take them off the end, and use only the first of each. */
     bool is_named = false;
     while (limits.count > 0) {
-        const struct slotshare_limit *limit = &limits.counter[--limits.count];
+        limits.count--;
+        const struct slotshare_limit *limit = &limits.counter[limits.count];
         const bool comes_again = limits_have_section(&limits, limit->section);
         if (comes_again || !limit_names_receiver(limit, &common)) {
             continue;
@@ -151,8 +162,8 @@ static bool note_at_named_limits(slotshare *handle, const struct delivery_result
 
         char name[SLOTSHARE_COUNTER_MAX + 1];
         mail_row_name(limit->counter, name);
-        note_attempt(find_or_add(named_limits, ARRAY_SIZE(named_limits), name, now_s), name,
-                     FAILURES, result, now_s);
+        note_attempt(find_or_add_receiver(named_limits, ARRAY_SIZE(named_limits), name, now_s),
+                     name, FAILURES_NEEDED, result, now_s);
         is_named = true;
     }
     return is_named;
@@ -171,42 +182,44 @@ static bool stays_on_this_host(const char *host, const struct delivery_result *a
 
 void receiver_health_note(slotshare *handle, const struct delivery_result *result, int64_t now_s) {
     const char *host = text_or(result->to.host, text_or(result->to.domain, ""));
-    const char *name = text_or(result->to.domain, host);
+    const char *domain = text_or(result->to.domain, host);
     struct delivery_result attempt = *result;
     attempt.reply = text_or(result->reply, "");
     attempt.message = text_or(result->message, "");
     const bool is_accepted = attempt.outcome == MAIL_ACCEPTED;
 
     if (attempt.is_filter) {
-        note_attempt(&filter, MAIL_CONTENT_FILTER, FAILURES, &attempt, now_s);
+        note_attempt(&filter, MAIL_CONTENT_FILTER, FAILURES_NEEDED, &attempt, now_s);
         return;
     }
     if (is_accepted && handle != NULL) {
         (void)slotshare_report_for(handle, NULL, &attempt.to, SLOTSHARE_REPORT_ACCEPTED, "");
     }
 
-    if (*name == '\0' || stays_on_this_host(host, &attempt)) {
+    if (*domain == '\0' || stays_on_this_host(host, &attempt)) {
         return;
     }
 
-    cut_off_note(name, &attempt, now_s);
+    cut_off_note(domain, &attempt, now_s);
     if (attempt.is_bounce || (!is_accepted && mail_reply_refuses_mailbox(attempt.reply))) {
         return;
     }
 
     if (attempt.is_relay) {
-        note_attempt(&relay, host, FAILURES, &attempt, now_s);
+        note_attempt(&relay, host, FAILURES_NEEDED, &attempt, now_s);
         return;
     }
 
+    /* A domain that no limit names has a run of its own, in which only failures with a reply count.
+     * Its rejections also count for all such domains together. */
     const bool is_named = note_at_named_limits(handle, &attempt, now_s);
     if (is_accepted || (!is_named && *attempt.reply != '\0')) {
-        note_attempt(find_or_add(domains, ARRAY_SIZE(domains), name, now_s), name,
-                     FAILURES_OF_DOMAIN, &attempt, now_s);
+        note_attempt(find_or_add_receiver(domains, ARRAY_SIZE(domains), domain, now_s), domain,
+                     FAILURES_NEEDED_OF_DOMAIN, &attempt, now_s);
     }
     if (!is_named && (is_accepted || *attempt.reply == '5')) {
-        attempt.message = name; /* so that each domain counts once */
-        note_attempt(&other_domains, "", FAILURES, &attempt, now_s);
+        attempt.message = domain; /* so that each domain counts once */
+        note_attempt(&other_domains, "", FAILURES_NEEDED, &attempt, now_s);
     }
 }
 
@@ -224,12 +237,14 @@ void receiver_health_forget_filter(void) {
 /* Return whether the receiver's limit is closed. A pace does not count, because it closes by
  * itself. Nor does a stopped sender, which leaves the receiver open. */
 static bool is_paused(slotshare *handle, const struct run *run) {
-    struct slotshare_connection to = {text_or(run->binding, NULL), text_or(run->domain, NULL),
-                                      text_or(run->host, NULL)};
+    struct slotshare_connection to = {.binding = text_or(run->binding, NULL),
+                                      .domain = text_or(run->domain, NULL),
+                                      .host = text_or(run->host, NULL)};
     struct slotshare_explanation why;
     struct limits_view limits;
 
-    if (handle == NULL || limits_read(handle, &to, 1, &why, &limits) != SLOTSHARE_OK) {
+    if (handle == NULL ||
+        limits_read(handle, &to, /* recipients = */ 1, &why, &limits) != SLOTSHARE_OK) {
         return false;
     }
 
@@ -241,8 +256,10 @@ static bool is_paused(slotshare *handle, const struct run *run) {
     return false;
 }
 
-static void add_failing(slotshare *handle, struct mail_report *report, struct receiver *table,
-                        size_t count, int64_t now_s) {
+/* Add the failing ones among `count` receivers to the report. If the limit of one is closed, end
+ * its run instead. */
+static void report_failing_receivers(slotshare *handle, struct mail_report *report,
+                                     struct receiver *table, size_t count, int64_t now_s) {
     for (struct receiver *receiver = table; receiver < table + count; receiver++) {
         struct run *run = &receiver->run;
         if (!is_failing(receiver, now_s)) {
@@ -264,9 +281,9 @@ void receiver_health_report(slotshare *handle, struct mail_report *report, int64
     report->unreachable_s = cut_off_seconds(now_s);
     report->is_judged = true;
 
-    add_failing(handle, report, &relay, 1, now_s);
-    add_failing(handle, report, &filter, 1, now_s);
-    add_failing(handle, report, &other_domains, 1, now_s);
-    add_failing(handle, report, named_limits, ARRAY_SIZE(named_limits), now_s);
-    add_failing(handle, report, domains, ARRAY_SIZE(domains), now_s);
+    report_failing_receivers(handle, report, &relay, /* count = */ 1, now_s);
+    report_failing_receivers(handle, report, &filter, /* count = */ 1, now_s);
+    report_failing_receivers(handle, report, &other_domains, /* count = */ 1, now_s);
+    report_failing_receivers(handle, report, named_limits, ARRAY_SIZE(named_limits), now_s);
+    report_failing_receivers(handle, report, domains, ARRAY_SIZE(domains), now_s);
 }

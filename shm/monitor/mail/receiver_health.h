@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * Tell the failures on which an operator must act from the many that ordinary mail has. Times are
- * on the holder's own clock. Not thread-safe.
+ * Distinguish the failures on which an operator must act from the many that ordinary mail has.
+ * Times are on the holder's own clock. Not thread-safe.
  *
  * A receiver is *failing* if four different messages in a row have failed there, and it has
  * accepted nothing for two minutes. Replies 4xx count only once they have lasted fifteen minutes.
@@ -15,7 +15,8 @@
 #include "shm/monitor/mail/delivery_result.h"
 #include "shm/monitor/mail/report.h"
 
-/** Accepted mail also ends the receiver's entry in slotshare_stat_blocked().
+/** Record the end of one delivery attempt.
+ * Accepted mail also ends the receiver's entry in slotshare_stat_blocked().
  * @param handle  NULL: no limits are known */
 void receiver_health_note(slotshare *handle, const struct delivery_result *result, int64_t now_s);
 
@@ -23,5 +24,5 @@ void receiver_health_note(slotshare *handle, const struct delivery_result *resul
 void receiver_health_forget_relay(void);
 void receiver_health_forget_filter(void);
 
-/** Set `failing` and `unreachable_s` (cut_off.h). */
+/** Set the report's `failing`, `is_judged` and `unreachable_s` (cut_off.h). */
 void receiver_health_report(slotshare *handle, struct mail_report *report, int64_t now_s);

@@ -1,6 +1,14 @@
 /* SPDX-License-Identifier: MIT */
-/* Copy a holder's report, and convert it to and from JSON. Tables of fields drive both directions,
- * so that each key is named once. */
+/*
+ * Add up, copy and free a holder's report, and convert it to and from JSON. A shortened example:
+ *
+ *     {"format": 1, "server": "Postfix", "time": 1800000000, "listed": true, "warnings": [],
+ *      "limits": [{"name": "limit:google", "rank": 0, "queued": 12, "rates": [...]}]}
+ *
+ * Each structure has a table of fields, which drives both directions, so that each key is named
+ * once. To add a number, flag or text, add a line to that table. Bridges of other versions read the
+ * same JSON, so a key never changes, even where its member has another name.
+ */
 #include "shm/monitor/mail/report.h"
 
 #include <stddef.h>
@@ -36,8 +44,11 @@ int64_t mail_figures_weight(const struct mail_figures *mail) {
         mail->sent * MAIL_RECENT_MINUTES + mail_outcomes_attempts(mail->outcomes.recent);
     const int64_t is_stuck = mail->stuck_s > 0;
 
-    /* Pack the three criteria into one number, the most important one into the highest bit. */
-    return is_stuck << 62 | MIN(waiting, INT32_MAX) << 31 | MIN(sent, INT32_MAX);
+    /* Pack the three criteria into one positive number, the most important one into the highest
+     * bits. Each count is capped, so that it stays within its own bits. */
+    enum { COUNT_BITS = 31, WAITING_SHIFT = COUNT_BITS, STUCK_SHIFT = 2 * COUNT_BITS };
+    return is_stuck << STUCK_SHIFT | MIN(waiting, INT32_MAX) << WAITING_SHIFT |
+           MIN(sent, INT32_MAX);
 }
 
 void mail_row_name(const char *counter, char out[SLOTSHARE_COUNTER_MAX + 1]) {
@@ -57,7 +68,10 @@ struct mail_rate *mail_row_add_rate(struct mail_row *row) {
     if (row->rate == NULL || row->rates == MAIL_ROW_RATES) {
         return NULL;
     }
-    return &row->rate[row->rates++];
+
+    struct mail_rate *rate = &row->rate[row->rates];
+    row->rates++;
+    return rate;
 }
 
 void mail_report_add_warning(struct mail_report *report, const char *about, const char *text) {
@@ -96,8 +110,10 @@ struct mail_report *mail_report_copy(const struct mail_report *report) {
 }
 
 void mail_report_free(struct mail_report *report) {
-    for (size_t i = 0; report != NULL && i < report->rows; i++) {
-        free(report->row[i].rate);
+    if (report != NULL) {
+        for (size_t i = 0; i < report->rows; i++) {
+            free(report->row[i].rate);
+        }
     }
     free(report);
 }
@@ -108,15 +124,17 @@ void mail_report_free(struct mail_report *report) {
 struct field {
     const char *key;
     enum {
-        TEXT,
-        FLAG,
-        COUNT,
-        RARE_COUNT, /* left out if it is 0 */
-        TIME,       /* left out if it is 0 */
-        OUTCOMES    /* a number for each enum mail_outcome */
+        TEXT,       /* a char array; left out if it is empty */
+        FLAG,       /* a bool; left out if it is false */
+        COUNT,      /* an int64_t */
+        RARE_COUNT, /* an int64_t; left out if it is 0 */
+        TIME,       /* an int64_t in seconds since 1970; left out if it is 0 */
+        OUTCOMES    /* an int64_t for each enum mail_outcome */
     } type;
     size_t offset, size;
 };
+
+/* The `offset` and `size` of a member. */
 #define AT(type, member) offsetof(struct type, member), sizeof(((struct type *)NULL)->member)
 
 static const struct field report_fields[] = {
@@ -226,15 +244,15 @@ static json_t *encode_member(const struct field *field, const void *member) {
     return is_left_out ? NULL : json_integer(*number);
 }
 
-/* A value of NULL sets nothing. */
-static void set(json_t *object, const char *key, json_t *value) {
+/* Set a key, and take over the reference to the value. A value of NULL sets nothing. */
+static void set_key(json_t *object, const char *key, json_t *value) {
     (void)json_object_set_new_nocheck(object, key, value);
 }
 
-static json_t *encode(const struct field *fields, const void *structure) {
+static json_t *encode_object(const struct field *fields, const void *structure) {
     json_t *object = json_object();
     for (const struct field *field = fields; field->key != NULL; field++) {
-        set(object, field->key, encode_member(field, (const char *)structure + field->offset));
+        set_key(object, field->key, encode_member(field, (const char *)structure + field->offset));
     }
     return object;
 }
@@ -243,44 +261,45 @@ static json_t *encode_array(const struct field *fields, const void *first, size_
                             size_t size) {
     json_t *array = json_array();
     for (size_t i = 0; i < count; i++) {
-        (void)json_array_append_new(array, encode(fields, (const char *)first + i * size));
+        (void)json_array_append_new(array, encode_object(fields, (const char *)first + i * size));
     }
     return array;
 }
 
 static void encode_outcomes(json_t *parent, const struct mail_outcomes *outcomes) {
     if (mail_outcomes_attempts(outcomes->total) > 0) {
-        set(parent, "outcomes", encode(outcomes_fields, outcomes));
+        set_key(parent, "outcomes", encode_object(outcomes_fields, outcomes));
     }
 }
 
 static json_t *encode_row(const struct mail_row *row) {
-    json_t *object = encode(row_fields, row);
+    json_t *object = encode_object(row_fields, row);
     encode_outcomes(object, &row->mail.outcomes);
-    set(object, "rates", encode_array(rate_fields, row->rate, row->rates, sizeof *row->rate));
+    set_key(object, "rates", encode_array(rate_fields, row->rate, row->rates, sizeof *row->rate));
     if (row->connections.are_limited) {
-        set(object, "connections", encode(connections_fields, &row->connections));
+        set_key(object, "connections", encode_object(connections_fields, &row->connections));
     }
     return object;
 }
 
 json_t *mail_report_encode(const struct mail_report *report) {
-    json_t *object = encode(report_fields, report);
-    set(object, "format", json_integer(MAIL_REPORT_FORMAT));
+    json_t *object = encode_object(report_fields, report);
+    set_key(object, "format", json_integer(MAIL_REPORT_FORMAT));
     encode_outcomes(object, &report->outcomes);
-    set(object, "warnings",
+    set_key(
+        object, "warnings",
         encode_array(warning_fields, report->warning, report->warnings, sizeof *report->warning));
     if (report->is_judged) {
-        set(object, "refusing",
-            encode_array(failing_fields, report->failing, report->failings,
-                         sizeof *report->failing));
+        set_key(object, "refusing",
+                encode_array(failing_fields, report->failing, report->failings,
+                             sizeof *report->failing));
     }
 
     json_t *rows = json_array();
     for (size_t i = 0; i < report->rows; i++) {
         (void)json_array_append_new(rows, encode_row(&report->row[i]));
     }
-    set(object, "limits", rows);
+    set_key(object, "limits", rows);
     return object;
 }
 
@@ -292,7 +311,7 @@ static int64_t number_up_to(const json_t *value, int64_t max) {
     return number > 0 && number <= max ? number : 0;
 }
 
-static void decode(const struct field *fields, const json_t *object, void *structure) {
+static void decode_object(const struct field *fields, const json_t *object, void *structure) {
     for (const struct field *field = fields; field->key != NULL; field++) {
         const json_t *value = json_object_get(object, field->key);
         void *member = (char *)structure + field->offset;
@@ -320,29 +339,31 @@ static void decode(const struct field *fields, const json_t *object, void *struc
     }
 }
 
-/* @return the number of elements */
+/* Decode at most `max` elements into the structures of `size` bytes that begin at `first`, and
+ * return their number. */
 static size_t decode_array(const struct field *fields, const json_t *array, void *first, size_t max,
                            size_t size) {
     const size_t count = MIN(json_array_size(array), max);
     for (size_t i = 0; i < count; i++) {
-        decode(fields, json_array_get(array, i), (char *)first + i * size);
+        decode_object(fields, json_array_get(array, i), (char *)first + i * size);
     }
     return count;
 }
 
 static void decode_outcomes(const json_t *parent, struct mail_outcomes *out) {
-    decode(outcomes_fields, json_object_get(parent, "outcomes"), out);
-    mail_outcomes_set_reply(out, out->reply, out->reply_at);
+    decode_object(outcomes_fields, json_object_get(parent, "outcomes"), out);
+    mail_outcomes_set_reply(out, out->reply, out->reply_at); /* to make it printable */
 }
 
 static void decode_row(const json_t *object, struct mail_row *row) {
-    decode(row_fields, object, row);
+    decode_object(row_fields, object, row);
     decode_outcomes(object, &row->mail.outcomes);
 
     const json_t *connections = json_object_get(object, "connections");
     row->connections.are_limited = connections != NULL;
-    decode(connections_fields, connections, &row->connections);
+    decode_object(connections_fields, connections, &row->connections);
 
+    /* Adding the first rate allocates the room for all. */
     const json_t *rates = json_object_get(object, "rates");
     if (json_array_size(rates) > 0 && mail_row_add_rate(row) != NULL) {
         row->rates = decode_array(rate_fields, rates, row->rate, MAIL_ROW_RATES, sizeof *row->rate);
@@ -358,7 +379,7 @@ struct mail_report *mail_report_decode(const json_t *object) {
         return NULL;
     }
 
-    decode(report_fields, object, report);
+    decode_object(report_fields, object, report);
     decode_outcomes(object, &report->outcomes);
     report->warnings = decode_array(warning_fields, json_object_get(object, "warnings"),
                                     report->warning, MAIL_REPORT_WARNINGS, sizeof *report->warning);

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * The *report* in which a holder of slots tells its warnings, the mail that waits in its server's
- * queue, and what receivers did with the mail that it tried.
+ * The *report* in which a holder of slots publishes its warnings, the mail that waits in its
+ * server's queue, and what receivers did with the mail that it tried.
  *
  *   outcome -> sent_meter.h -> rows.h -----+-> report -> reports.h -> table.h -> screens
  *           -> receiver_health.h ----------+             (files, gossip)
@@ -29,7 +29,7 @@ enum {
     MAIL_ROW_RATES = 4,
 };
 
-/** Mail is in the row of each of its limits, but people need only the tightest one. */
+/** Mail is in the row of each of its limits, but an operator needs only the tightest one. */
 enum mail_rank {
     MAIL_RANK_HOLDS, /**< the row is the tightest limit of some queued mail */
     MAIL_RANK_SENDS, /**< it is the tightest limit only of mail that has left */

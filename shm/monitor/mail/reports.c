@@ -1,6 +1,14 @@
 /* SPDX-License-Identifier: MIT */
-/* Publish this process's report in a file beside the segment, and read those of all holders of the
- * host. */
+/*
+ * Exchange the reports of one host (report.h) through files beside the segment. Each holder of
+ * slots writes its report as JSON into a file NAME.report-UID-N, in place, and keeps a lock on that
+ * file. A reader concludes:
+ *
+ * - without a lock, the holder has ended, and the file is ignored;
+ * - with a lock and a `time` older than STALE_S, the holder hangs.
+ *
+ * Bridges send the reports of their host to each other as a JSON array.
+ */
 #include "shm/monitor/mail/reports.h"
 
 #include <dirent.h>
@@ -17,10 +25,10 @@
 #include "shm/util/report_file.h"
 #include "shm/util/text.h"
 
-#define ENDING "report-"
+#define REPORT_ENDING "report-" /* follows the segment's name, and precedes "UID-N" */
 
 enum {
-    BYTES_MAX = 128 * 1024,
+    BYTES_MAX = 128 * 1024, /* how much of a file is read, with a terminator */
     READ_TRIES = 3,
     ALIVE_S = 20, /* the step of a report's time, and so the longest pause between two texts */
     STALE_S = 60, /* a holder whose time is so old hangs */
@@ -28,7 +36,8 @@ enum {
 
 /* ---- writing ---- */
 
-/* Use the first name that is free, because holders can share a segment. @return -1: none is */
+/* Open and lock a file for this process, and return its descriptor; -1: there is none. Use the
+ * first name that is free, because several holders can share a segment. */
 static int open_report(slotshare *handle, enum report_lock lock) {
     struct slotshare_segment_stat stat;
     if (slotshare_stat_segment(handle, &stat) != SLOTSHARE_OK) {
@@ -39,7 +48,7 @@ static int open_report(slotshare *handle, enum report_lock lock) {
     for (int i = 0; i < MAIL_REPORTS_MAX && fd < 0; i++) {
         char ending[64];
         char path[PATH_MAX];
-        (void)snprintf(ending, sizeof ending, ENDING "%u-%d", geteuid(), i);
+        (void)snprintf(ending, sizeof ending, REPORT_ENDING "%u-%d", geteuid(), i);
         path_beside_segment(stat.path, ending, path);
         fd = report_open(path, lock);
     }
@@ -47,7 +56,7 @@ static int open_report(slotshare *handle, enum report_lock lock) {
 }
 
 void mail_report_publish(slotshare *handle, struct mail_report *report) {
-    static int file = -1;
+    static int file = -1; /* stays open, because it holds the lock */
     char *text = NULL;
 
     if (report != NULL) {
@@ -58,8 +67,8 @@ void mail_report_publish(slotshare *handle, struct mail_report *report) {
     }
 
     if (file < 0 && text != NULL && handle != NULL) {
-        /* Only the bridge reports no queue. It also reads its own report, which a lock of the
-         * process would not survive. */
+        /* Only the bridge's report is `is_sent_only`. The bridge also reads its own file, and
+         * closing it after that would end a lock that belongs to the process. */
         const enum report_lock lock =
             report->is_sent_only ? REPORT_LOCK_OF_FILE : REPORT_LOCK_OF_PROCESS;
         file = open_report(handle, lock);
@@ -123,18 +132,20 @@ static bool read_if_locked(DIR *directory, const char *name, struct mail_report 
     return is_read;
 }
 
-/* @return the number of reports */
+/* Read the reports of all holders that run into the array, and return their number. An entry
+ * that the array has already is kept if its text is the same, and otherwise freed and replaced. */
 static size_t read_files(const char *segment, struct mail_report *report[MAIL_REPORTS_MAX]) {
     char path[PATH_MAX];
 
-    path_beside_segment(segment, ENDING, path);
+    path_beside_segment(segment, REPORT_ENDING, path);
 
     /* Split the path into the directory and the beginning of the files' names. */
-    char *prefix = strrchr(path, '/');
-    if (prefix == NULL) {
+    char *slash = strrchr(path, '/');
+    if (slash == NULL) {
         return 0;
     }
-    *prefix++ = '\0';
+    *slash = '\0';
+    const char *prefix = slash + 1;
 
     DIR *directory = opendir(path);
     if (directory == NULL) {
@@ -142,8 +153,11 @@ static size_t read_files(const char *segment, struct mail_report *report[MAIL_RE
     }
 
     size_t count = 0;
-    const struct dirent *entry;
-    while (count < MAIL_REPORTS_MAX && (entry = readdir(directory)) != NULL) {
+    while (count < MAIL_REPORTS_MAX) {
+        const struct dirent *entry = readdir(directory);
+        if (entry == NULL) {
+            break;
+        }
         if (strncmp(entry->d_name, prefix, strlen(prefix)) != 0) {
             continue;
         }
@@ -160,6 +174,7 @@ bool mail_reports_refresh(struct mail_reports *reports, const char *segment) {
 
     reports->count = read_files(segment, reports->report);
 
+    /* The digest is a sum, so the order of the files does not matter. */
     reports->digest = 0;
     for (size_t i = 0; i < reports->count; i++) {
         struct mail_report *report = reports->report[i];

@@ -1,6 +1,18 @@
 /* SPDX-License-Identifier: MIT */
-/* Add up a holder's classes of mail in rows, one for each limit, and judge whether their mail is
- * stuck. */
+/*
+ * Add up a holder's mail in the rows of its report, and judge whether mail is stuck (rows.h).
+ *
+ * A *class* is mail with the same limits, and each of those limits is a *bound* (limits.h). A *row*
+ * has the mail under one limit, so a class adds to several rows. To show each message only once,
+ * two of its bounds are singled out:
+ *
+ * - the tightest bound *of the receiver*, which is any that does not count by sender;
+ * - the *holding* bound, for which its mail waits. That is the sender's tightest bound if it is
+ *   full, and otherwise the receiver's.
+ *
+ * The rows of these two get a better rank (enum mail_rank). The other rows count the mail as
+ * `repeated`, and are *minor*. All senders share one row, and a full sender also gets its own.
+ */
 #include "shm/monitor/mail/rows.h"
 
 #include <search.h>
@@ -31,6 +43,7 @@ struct mail_rows {
 bool limits_would_hold_mail(const struct limits_view *limits) {
     for (const struct bound *bound = limits->bound; bound < limits->bound + limits->count;
          bound++) {
+        /* This host has no share only because nobody has asked for one. */
         const bool is_unasked =
             bound->share == 0 && bound->waiting == 0 && bound->cluster_in_use < bound->limit;
         if (bound->is_closed || (!bound->admits && !is_unasked)) {
@@ -48,7 +61,8 @@ int64_t mail_stuck_s(int64_t due_since, int64_t delivery_at, int64_t seen_at, in
     return (now_ms - since) / 1000;
 }
 
-/* A quota with room also refuses, until the bridge has stored more of it. */
+/* Return whether a limit refuses because it has no room. A quota with room also refuses, until
+ * the bridge has written its usage to disk again. */
 static bool is_full(const struct bound *bound) {
     return !bound->admits && (bound->flags & SLOTSHARE_DETAIL_NOT_STORED) == 0;
 }
@@ -57,7 +71,9 @@ static bool is_per_node(const struct bound *bound) {
     return (bound->flags & SLOTSHARE_DETAIL_PER_NODE) != 0;
 }
 
-static int slots_in_use_of_limit(const struct bound *bound) {
+/* Return how much of a limit is used: on this host if the limit is per node, and otherwise in
+ * the cluster, but at least as much as on this host. */
+static int usage_of_limit(const struct bound *bound) {
     const bool is_local = is_per_node(bound) || bound->in_use > bound->cluster_in_use;
     return is_local ? bound->in_use : bound->cluster_in_use;
 }
@@ -65,11 +81,12 @@ static int slots_in_use_of_limit(const struct bound *bound) {
 /* Nine tenths count as all, because the cluster's sum lags, and the last slots are often on their
  * way between hosts. */
 static bool is_nearly_used(const struct bound *bound) {
-    return INT64_C(10) * slots_in_use_of_limit(bound) >= INT64_C(9) * bound->limit;
+    return INT64_C(10) * usage_of_limit(bound) >= INT64_C(9) * bound->limit;
 }
 
+/* Return whether a limit is a good reason to hold a message with so many recipients. */
 static bool is_used_up(const struct bound *bound, unsigned recipients) {
-    const int64_t left = (int64_t)bound->limit - slots_in_use_of_limit(bound) - bound->reserved;
+    const int64_t left = (int64_t)bound->limit - usage_of_limit(bound) - bound->reserved;
     if (bound->limit < 0) {
         return false;
     }
@@ -109,7 +126,7 @@ static void set_connection_usage_in_row(struct mail_row *row, const struct bound
     if (!is_per_node(bound) || !row->connections.are_limited) {
         row->connections = (struct mail_connections){.are_limited = true,
                                                      .is_per_node = is_per_node(bound),
-                                                     .used = slots_in_use_of_limit(bound),
+                                                     .used = usage_of_limit(bound),
                                                      .limit = bound->limit};
     }
 }
@@ -138,7 +155,7 @@ static bool add_rate_limit_to_row(struct mail_row *row, const struct mail_class_
     mail_row_name(counter, rate->of);
     rate->counts_recipients = bound->unit == SLOTSHARE_UNIT_RECIPIENTS;
     rate->is_per_node = is_per_node(bound);
-    rate->used = slots_in_use_of_limit(bound);
+    rate->used = usage_of_limit(bound);
     rate->limit = bound->limit;
     rate->window_s = bound->window_ms / 1000;
 
@@ -151,8 +168,9 @@ static bool add_rate_limit_to_row(struct mail_row *row, const struct mail_class_
     return true;
 }
 
-/* Add what one limit of a class means for a row of that class.
- * @return the limit closes that row. A stopped sender does not close the row of a receiver */
+/* Add what one limit of a class means for a row of that class: when it opens, its rate, or that
+ * no time can be estimated. Return true if the limit closes the row. A stopped sender does not
+ * close the row of a receiver. */
 static bool add_limit_state_to_row(struct mail_row *row, const struct mail_class_view *class,
                                    const struct bound *bound) {
     const struct slotshare_limit *limit = &class->why.counter[bound->index];
@@ -195,9 +213,9 @@ static struct mail_row *find_or_add_row(struct mail_rows **rows, const char *cou
         return NULL;
     }
 
-    struct mail_row **place = tfind(name, &all->by_name, array_compare_names);
-    if (place != NULL) {
-        return *place;
+    struct mail_row **found = tfind(name, &all->by_name, array_compare_names);
+    if (found != NULL) {
+        return *found;
     }
 
     struct mail_row *row = calloc(1, sizeof *row);
@@ -212,9 +230,10 @@ static struct mail_row *find_or_add_row(struct mail_rows **rows, const char *cou
         return NULL;
     }
 
-    place = array_add(&all->row, &all->count, &all->capacity, sizeof(struct mail_row *));
-    if (place != NULL) {
-        *place = row;
+    struct mail_row **element =
+        array_add(&all->row, &all->count, &all->capacity, sizeof(struct mail_row *));
+    if (element != NULL) {
+        *element = row;
     }
     return row;
 }
@@ -223,23 +242,33 @@ static struct mail_row *find_or_add_row(struct mail_rows **rows, const char *cou
  * nearly used counts as full, and a host's share of connections does not matter, so that mail stays
  * in the same row from one report to the next. */
 static int64_t looseness(const struct bound *bound) {
-    enum { CLOSED, REFUSES, USED_UP, ALL_IN_USE, CONNECTIONS, OTHER, PACE };
+    enum {
+        CLOSED,
+        REFUSES,     /* a rate limit that is full */
+        USED_UP,     /* a rate limit that is nearly used, or waits for the bridge to store it */
+        ALL_IN_USE,  /* a limit on open connections that is nearly used */
+        CONNECTIONS, /* one that is not */
+        OTHER,       /* a rate limit with room */
+        PACE
+    };
     const int64_t limit = bound->limit;
     const bool is_used = is_nearly_used(bound);
-    int64_t kind = is_used ? USED_UP : OTHER;
+    int64_t state = is_used ? USED_UP : OTHER;
 
     if (bound->is_closed) {
-        kind = CLOSED;
+        state = CLOSED;
     } else if (bound_is_pace(bound)) {
-        kind = PACE;
+        state = PACE;
     } else if (bound->unit == SLOTSHARE_UNIT_OPEN_CONNECTIONS) {
-        kind = is_used ? ALL_IN_USE : CONNECTIONS;
+        state = is_used ? ALL_IN_USE : CONNECTIONS;
     } else if (!bound->admits) {
-        kind = is_full(bound) ? REFUSES : USED_UP;
+        state = is_full(bound) ? REFUSES : USED_UP;
     }
-    return kind * INT32_MAX + limit;
+    return state * INT32_MAX + limit; /* the limit only breaks ties within a state */
 }
 
+/* Return the tightest of the limits that count by sender, or of those that do not; NULL: there
+ * is none. */
 static const struct bound *find_tightest(const struct limits_view *limits, bool by_sender) {
     const struct bound *tightest = NULL;
     for (unsigned i = 0; i < limits->count; i++) {
@@ -256,12 +285,13 @@ static const struct bound *find_tightest(const struct limits_view *limits, bool 
 
 /* A full limit of the sender holds mail before that of the receiver. @return NULL: it has none */
 static const struct bound *find_holding(const struct limits_view *limits) {
-    const struct bound *of_sender = find_tightest(limits, true);
-    const struct bound *of_receiver = find_tightest(limits, false);
+    const struct bound *of_sender = find_tightest(limits, /* by_sender = */ true);
+    const struct bound *of_receiver = find_tightest(limits, /* by_sender = */ false);
     if (of_sender == NULL || of_receiver == NULL) {
         return of_sender != NULL ? of_sender : of_receiver;
     }
 
+    /* A limit above 0 is closed because this host is drained, which is not the sender's doing. */
     const bool is_drained = of_sender->is_closed && of_sender->limit > 0;
     return is_full(of_sender) && !is_drained ? of_sender : of_receiver;
 }
@@ -271,9 +301,10 @@ uint64_t limits_holding_id(const struct limits_view *limits) {
     return holding != NULL ? holding->id : 0;
 }
 
-/* A holder cannot always tell senders apart, so they share a row. */
-static struct mail_row *row_of(struct mail_rows **rows, const struct mail_class_view *class,
-                               const struct bound *bound) {
+/* Find or add the row of a limit; NULL: there is no limit, or no memory. A holder cannot always
+ * distinguish senders, so they share a row. */
+static struct mail_row *row_for_bound(struct mail_rows **rows, const struct mail_class_view *class,
+                                      const struct bound *bound) {
     if (bound == NULL || bound->limit < 0) {
         return NULL;
     }
@@ -288,6 +319,7 @@ static void add_without_retries(struct mail_row *row, struct mail_figures mail) 
     mail_figures_add(&row->mail, &mail);
 }
 
+/* Raise the rank of a row that is the tightest limit of some class. A rank never falls. */
 static void promote_row(struct mail_row *row, bool holds_mail) {
     if (row->rank != MAIL_RANK_HOLDS) {
         row->rank = holds_mail ? MAIL_RANK_HOLDS : MAIL_RANK_SENDS;
@@ -315,14 +347,16 @@ static void add_held_mail(struct mail_row *row, const struct mail_class_view *cl
     promote_row(row, mail->queued > 0);
 }
 
-/* Add a class to the row of another of its limits. Mail that its sender's limit holds is in
- * nobody's way, but other mail still needs this limit. */
+/* Add a class to the row of a limit that does not hold its mail. If the sender's limit holds the
+ * mail, it does not compete for this limit, and so does not count as queued here.
+ * `is_of_receiver` says that this is the tightest limit of the receiver. */
 static void add_mail_held_elsewhere(struct mail_row *row, const struct mail_class_view *class,
                                     bool is_of_receiver) {
     const struct bound *holding = find_holding(&class->limits);
     struct mail_figures mail = class->mail;
 
     if (bound_is_by_sender(holding)) {
+        /* The guessed part can be of other senders, so it stays. */
         mail.queued = counter_is_of_sender(counter_of(class, holding)) ? mail.guessed : 0;
         mail.recipients = mail.queued;
     }
@@ -345,46 +379,48 @@ static void add_mail_held_elsewhere(struct mail_row *row, const struct mail_clas
 
 void mail_rows_add_mail_class(struct mail_rows **rows, const struct mail_class_view *class) {
     const struct limits_view *limits = &class->limits;
-    const struct mail_row *holding = row_of(rows, class, find_holding(limits));
-    const struct mail_row *of_receiver = row_of(rows, class, find_tightest(limits, false));
-    struct mail_row *row_of_bound[SLOTSHARE_LIMITS_MAX];
+    const struct mail_row *holding_row = row_for_bound(rows, class, find_holding(limits));
+    const struct mail_row *receiver_row =
+        row_for_bound(rows, class, find_tightest(limits, /* by_sender = */ false));
+    struct mail_row *bound_row[SLOTSHARE_LIMITS_MAX];
 
     for (unsigned i = 0; i < limits->count; i++) {
         const struct bound *bound = &limits->bound[i];
         const bool is_of_senders = counter_is_of_sender(counter_of(class, bound));
-        row_of_bound[i] = row_of(rows, class, bound);
-        if (row_of_bound[i] == NULL) {
+        bound_row[i] = row_for_bound(rows, class, bound);
+        if (bound_row[i] == NULL) {
             continue;
         }
         if (bound->unit == SLOTSHARE_UNIT_OPEN_CONNECTIONS && !is_of_senders) {
-            set_connection_usage_in_row(row_of_bound[i], bound);
+            set_connection_usage_in_row(bound_row[i], bound);
         }
 
         /* Several limits can have the same row, to which the class adds only once. */
         unsigned first = 0;
-        while (row_of_bound[first] != row_of_bound[i]) {
+        while (bound_row[first] != bound_row[i]) {
             first++;
         }
         if (first < i) {
             continue;
         }
 
-        if (row_of_bound[i] == holding || is_of_senders) {
-            add_held_mail(row_of_bound[i], class);
+        if (bound_row[i] == holding_row || is_of_senders) {
+            add_held_mail(bound_row[i], class);
         } else {
-            add_mail_held_elsewhere(row_of_bound[i], class, row_of_bound[i] == of_receiver);
+            add_mail_held_elsewhere(bound_row[i], class, bound_row[i] == receiver_row);
         }
         if (bound_is_by_sender(bound)) {
-            promote_row(row_of_bound[i], false);
+            promote_row(bound_row[i], /* holds_mail = */ false);
         }
     }
 }
 
 void mail_rows_add_sender(struct mail_rows **rows, const struct mail_class_view *class,
                           const struct mail_figures *own) {
-    const struct bound *bound = find_tightest(&class->limits, true);
+    const struct bound *bound = find_tightest(&class->limits, /* by_sender = */ true);
     struct mail_figures mail = *own;
 
+    /* Queued mail is shown for the sender only if the sender's own limit holds it. */
     if (bound == NULL || !is_full(bound) || bound != find_holding(&class->limits)) {
         mail.recipients = 0;
         mail.queued = 0;
@@ -419,6 +455,7 @@ struct mail_figures mail_figures_of_meter(const struct sent_meter *meter, int64_
     const int64_t span_ms = now_ms - meter->sending_since;
     struct mail_figures mail = {.outcomes = sent_meter_read(meter, now_ms)};
 
+    /* Round up, because 0 means unknown. */
     mail.idle_s = meter->sent_at != 0 ? (now_ms - meter->sent_at) / 1000 + 1 : 0;
     mail.sent = mail.outcomes.minute[MAIL_ACCEPTED];
     if (span_ms >= MIN_SPAN_MS) {
@@ -487,8 +524,8 @@ void mail_report_add_rows(struct mail_report *report, struct mail_rows *rows) {
     }
 
     array_sort(rows->row, rows->count, sizeof(struct mail_row *), compare_by_weight);
-    move_first_rows(report, rows, false, MAIL_REPORT_LIMITS);
-    move_first_rows(report, rows, true, MINOR_MAX);
+    move_first_rows(report, rows, /* are_minor = */ false, MAIL_REPORT_LIMITS);
+    move_first_rows(report, rows, /* are_minor = */ true, MINOR_MAX);
 
     tdestroy(rows->by_name, free_row);
     free(rows->row);

@@ -17,7 +17,7 @@ struct mail_rows;
 /** Return figures that have only `sent`, `pace`, `idle_s` and `outcomes`. */
 struct mail_figures mail_figures_of_meter(const struct sent_meter *meter, int64_t now_ms);
 
-/** A class, and a snapshot of its limits in which the one that holds its mail refuses. */
+/** A class, and a view of its limits in which the one that holds its mail refuses. */
 struct mail_class_view {
     slotshare *handle;
     const char *binding;
@@ -27,6 +27,7 @@ struct mail_class_view {
     struct limits_view limits;
 };
 
+/** Add the mail of a class to the row of each of its limits. *rows is created if it is NULL. */
 void mail_rows_add_mail_class(struct mail_rows **rows, const struct mail_class_view *class);
 
 /** Return the id of the limit in whose row waiting mail is shown; 0: there is none. */

@@ -6,7 +6,7 @@
 
 #include "shm/monitor/mail/outcomes.h"
 
-enum { METER_S = 60 };
+enum { METER_S = 60 /**< the span of the ring of seconds */ };
 
 /** All 0: nothing was sent yet. */
 struct sent_meter {
@@ -24,9 +24,10 @@ struct sent_meter {
 void sent_meter_record(struct sent_meter *meter, enum mail_outcome outcome, const char *reply,
                        int64_t now_ms);
 
-/** Count a message as sent, for a mail server that does not tell what became of it. */
+/** Count a message as sent, for a mail server that does not report what became of it. */
 void sent_meter_count(struct sent_meter *meter, int64_t now_ms);
 
+/** Return the outcomes of a meter, with `minute` and `recent` as of this time. */
 struct mail_outcomes sent_meter_read(const struct sent_meter *meter, int64_t now_ms);
 
 /** Return all outcomes that this process has recorded. */

@@ -1,6 +1,15 @@
 /* SPDX-License-Identifier: MIT */
-/* Merge the reports of all hosts into the table of mail: add up their rows, estimate when each
- * backlog will be gone, and choose the rows to show. */
+/*
+ * Merge the reports of all hosts (report.h) into the table of mail. A report has a *row* of mail
+ * for each limit. mail_table_merge() takes these steps:
+ *
+ * - Add up the rows of the same name from all hosts.
+ * - Estimate the *drain time* of each row, after which its backlog will be gone: first from what
+ *   its rate limits allow, and then from its *pace*, the speed at which its mail really leaves.
+ * - Leave out *minor* rows, which only repeat the mail of others.
+ * - Join the rows that differ only in their source address.
+ * - Sort the rows, and write the first ones as JSON.
+ */
 #include "shm/monitor/mail/table.h"
 
 #include <math.h>
@@ -13,32 +22,39 @@
 #include "shm/util/json_fields.h"
 #include "shm/util/text.h"
 
-enum { ROWS_MAX = 512, MINUTE_S = 60 };
+enum {
+    ROWS_MAX = 512, /* different names; further ones are left out */
+    MINUTE_S = 60,
+};
 
 /* The sum of the hosts' rows of one name. */
-struct row {
-    const char *name;
+struct merged_row {
+    const char *name; /* points into a report */
     struct mail_figures mail;
     int64_t opens_at;
     int64_t lifetime_s; /* the shortest of the hosts that have its mail; 0: none is known */
     struct mail_connections connections;
     const struct mail_host *last_host; /* whose limit per node was added last */
     bool is_listed;                    /* some host knows its queue */
-    bool floods, outlives_queue, is_open_ended;
-    double needs_s; /* the time that the slowest limit needs for the queue; INFINITY: unknown */
-    bool is_paused; /* by a long window, so `pace` says nothing about the future */
+    bool floods;                       /* see sender_floods() */
+    bool outlives_queue;               /* some of its mail will bounce before its turn */
+    bool is_open_ended;                /* it has a limit for which no time can be estimated */
+    double drain_s; /* the time that the slowest limit needs for the queue; INFINITY: unknown */
+    bool is_paused; /* a long window is exhausted, so `pace` says nothing about the future */
     int64_t rank;   /* the best enum mail_rank of its hosts */
     char shown_as[SLOTSHARE_COUNTER_MAX + 1]; /* its name in the table; "": it is left out */
 };
 
-struct rows {
-    struct row *row; /* room for ROWS_MAX */
+struct merged_rows {
+    struct merged_row *row; /* room for ROWS_MAX */
     size_t count;
+
+    /* As in struct mail_report, for all hosts together. */
     int64_t untried;
     bool left_out, tried_only;
 };
 
-static struct row *find_row(struct rows *rows, const char *name) {
+static struct merged_row *find_row(struct merged_rows *rows, const char *name) {
     for (size_t i = 0; i < rows->count; i++) {
         if (strcmp(rows->row[i].name, name) == 0) {
             return &rows->row[i];
@@ -54,7 +70,7 @@ static bool has_queue(const struct mail_report *report) {
 /* ---- sums ---- */
 
 /* Each host sees the use of the whole cluster, unless the limit is one for each host. */
-static void merge_connections(struct row *row, const struct mail_host *host,
+static void merge_connections(struct merged_row *row, const struct mail_host *host,
                               const struct mail_connections *more) {
     struct mail_connections *sum = &row->connections;
     sum->are_limited |= more->are_limited;
@@ -68,36 +84,38 @@ static void merge_connections(struct row *row, const struct mail_host *host,
     }
 }
 
-static void merge_row(struct rows *rows, const struct mail_host *host, const struct mail_row *entry,
-                      bool is_listed) {
-    struct row *row = find_row(rows, entry->name);
+static void merge_row(struct merged_rows *rows, const struct mail_host *host,
+                      const struct mail_row *reported, bool is_listed) {
+    struct merged_row *row = find_row(rows, reported->name);
     if (row == NULL && rows->count == ROWS_MAX) {
         rows->left_out = true;
         return;
     }
     if (row == NULL) {
         row = &rows->row[rows->count++];
-        *row = (struct row){.name = entry->name, .rank = MAIL_RANK_NONE};
+        *row = (struct merged_row){.name = reported->name, .rank = MAIL_RANK_NONE};
     }
 
-    mail_figures_add(&row->mail, &entry->mail);
-    merge_connections(row, host, &entry->connections);
-    row->rank = MIN(row->rank, entry->rank);
-    row->opens_at = MAX(row->opens_at, entry->opens_at);
-    row->is_open_ended |= entry->is_open_ended;
+    mail_figures_add(&row->mail, &reported->mail);
+    merge_connections(row, host, &reported->connections);
+    row->rank = MIN(row->rank, reported->rank);
+    row->opens_at = MAX(row->opens_at, reported->opens_at);
+    row->is_open_ended |= reported->is_open_ended;
     row->is_listed |= is_listed;
 }
 
 /* ---- the estimate ---- */
 
-/* It refuses now, and nine tenths of it are used or needed. */
+/* Return whether a rate limit refuses now, and nine tenths of it are used or needed. */
 static bool rate_limit_is_exhausted(const struct mail_rate *rate) {
     return rate->retry_s > 0 && 10 * (rate->used + rate->reserved + rate->needs) >= 9 * rate->limit;
 }
 
-/* A sliding window admits new events as the old ones leave it, so the last window repeats itself.
- * Its events are taken to lie evenly between the oldest one and the last message. Room that is too
- * small for a message stays unused. */
+/* Estimate when a rate limit will have admitted all of `mail`. `idle_s` is the time since the
+ * last message was sent. A sliding window admits new events as the old ones leave it, so the
+ * last window repeats itself. Its events are taken to lie evenly between the oldest one and the
+ * last message. Room that is too small for a message stays unused, so amounts are rounded down
+ * to whole messages. */
 static double seconds_until_backlog_admitted(const struct mail_rate *rate,
                                              const struct mail_figures *mail, int64_t idle_s) {
     const int64_t demand = rate->counts_recipients ? mail->recipients : mail->queued;
@@ -124,11 +142,11 @@ static double seconds_until_backlog_admitted(const struct mail_rate *rate,
            spread_s * (double)in_last_window / (double)per_window;
 }
 
-/* Mail leaves in the order of arrival, so it waits for the whole queue of each of its limits. */
-static void estimate_drain_time_by_rate(struct rows *rows, struct row *row,
-                                        const struct mail_report *report,
-                                        const struct mail_rate *rate) {
-    const struct row *rate_row = find_row(rows, rate->of);
+/* Raise the drain time of a row to what one of its rate limits needs. Mail leaves in the order
+ * of arrival, so it waits for the whole queue of that limit, which can be in another row. */
+static void apply_rate_limit(struct merged_rows *rows, struct merged_row *row,
+                             const struct mail_report *report, const struct mail_rate *rate) {
+    const struct merged_row *rate_row = find_row(rows, rate->of);
     if (rate_row == NULL) {
         return;
     }
@@ -144,16 +162,17 @@ static void estimate_drain_time_by_rate(struct rows *rows, struct row *row,
     }
 
     const double seconds = seconds_until_backlog_admitted(rate, mail, rate_row->mail.idle_s);
-    row->needs_s = fmax(row->needs_s, seconds);
+    row->drain_s = fmax(row->drain_s, seconds);
 
-    /* A limit that holds less than half of the row's mail, as one sender's, does not pause it. */
+    /* A limit that holds less than half of the row's mail, such as that of one sender, does not
+     * pause it. */
     const bool is_small_part = row->mail.pace > 0 && 2 * rate_row->mail.queued < row->mail.queued;
     const bool must_wait = seconds > 0 && rate_limit_is_exhausted(rate);
     row->is_paused |= must_wait && !is_small_part && rate->window_s >= MINUTE_S;
 }
 
 /* A sender floods if its mail needs more than a further window, and more than a minute. */
-static bool sender_floods(const struct row *row, const struct mail_rate *rate) {
+static bool sender_floods(const struct merged_row *row, const struct mail_rate *rate) {
     const int64_t limit = rate->limit;
     const int64_t left = MAX(0, limit - rate->used);
     const int64_t window_s = MIN(MINUTE_S, rate->window_s);
@@ -165,15 +184,15 @@ static bool sender_floods(const struct row *row, const struct mail_rate *rate) {
            (waiting - left) * window_s > limit * MINUTE_S;
 }
 
-static void estimate_drain_time_of_row(struct rows *rows, const struct mail_report *report,
-                                       const struct mail_row *entry) {
-    struct row *row = find_row(rows, entry->name);
+static void estimate_drain_time_of_row(struct merged_rows *rows, const struct mail_report *report,
+                                       const struct mail_row *reported) {
+    struct merged_row *row = find_row(rows, reported->name);
     if (row == NULL) {
         return;
     }
 
-    row->floods |= entry->rates > 0 && sender_floods(row, &entry->rate[0]);
-    if (entry->mail.queued == 0) {
+    row->floods |= reported->rates > 0 && sender_floods(row, &reported->rate[0]);
+    if (reported->mail.queued == 0) {
         return;
     }
 
@@ -182,38 +201,38 @@ static void estimate_drain_time_of_row(struct rows *rows, const struct mail_repo
         row->lifetime_s = lifetime_s;
     }
 
-    const int64_t bounces_at = report->time - entry->mail.oldest_s + lifetime_s;
-    row->outlives_queue |= lifetime_s > 0 && entry->opens_at > bounces_at;
+    const int64_t bounces_at = report->time - reported->mail.oldest_s + lifetime_s;
+    row->outlives_queue |= lifetime_s > 0 && reported->opens_at > bounces_at;
 
-    for (size_t i = 0; i < entry->rates; i++) {
-        estimate_drain_time_by_rate(rows, row, report, &entry->rate[i]);
+    for (size_t i = 0; i < reported->rates; i++) {
+        apply_rate_limit(rows, row, report, &reported->rate[i]);
     }
 }
 
 /* Refine the estimate by the pace at which the row's mail leaves. */
-static void apply_pace(struct row *row) {
+static void apply_pace(struct merged_row *row) {
     if (row->mail.queued == 0) {
         return;
     }
 
     const bool is_blocked = row->mail.stuck_s > 0 || row->is_open_ended || row->mail.closed > 0;
     if (is_blocked || (row->mail.pace == 0 && !row->is_paused)) {
-        row->needs_s = INFINITY;
+        row->drain_s = INFINITY;
     } else if (!row->is_paused) {
-        row->needs_s =
-            fmax(row->needs_s, (double)row->mail.queued * MINUTE_S / (double)row->mail.pace);
+        row->drain_s =
+            fmax(row->drain_s, (double)row->mail.queued * MINUTE_S / (double)row->mail.pace);
     }
 }
 
-static bool needs_more_than_lifetime(const struct row *row) {
+static bool needs_more_than_lifetime(const struct merged_row *row) {
     if (row->mail.queued <= 0 || row->lifetime_s <= 0) {
         return false;
     }
-    return !isinf(row->needs_s) && row->needs_s > (double)row->lifetime_s;
+    return !isinf(row->drain_s) && row->drain_s > (double)row->lifetime_s;
 }
 
-static void finish_estimate(struct row *row) {
-    enum { SETTLED_S = 3600 };
+static void finish_estimate(struct merged_row *row) {
+    enum { SETTLED_S = 3600 }; /* the pace of a backlog of this age is trusted */
 
     row->mail.queued = MAX(0, row->mail.queued - row->mail.repeated);
 
@@ -224,13 +243,13 @@ static void finish_estimate(struct row *row) {
     row->outlives_queue |= is_settled && needs_more_than_lifetime(row);
 }
 
-static json_t *empty_in_ms_json(const struct row *row) {
+static json_t *empty_in_ms_json(const struct merged_row *row) {
     enum { ESTIMATE_MAX_S = 1000000000 };
 
-    if (isinf(row->needs_s)) {
+    if (isinf(row->drain_s)) {
         return json_null();
     }
-    return json_integer(1000 * (json_int_t)ceil(fmin(row->needs_s, ESTIMATE_MAX_S)));
+    return json_integer(1000 * (json_int_t)ceil(fmin(row->drain_s, ESTIMATE_MAX_S)));
 }
 
 /* ---- one row for each receiver ---- */
@@ -253,7 +272,7 @@ static void remove_address(char name[SLOTSHARE_COUNTER_MAX + 1]) {
 }
 
 bool mail_table_joins(const char *counter, const char *other) {
-    char name[2][SLOTSHARE_COUNTER_MAX + 1];
+    char name[2][SLOTSHARE_COUNTER_MAX + 1]; /* of the rows of the two counters */
 
     mail_row_name(counter, name[0]);
     mail_row_name(other, name[1]);
@@ -262,7 +281,7 @@ bool mail_table_joins(const char *counter, const char *other) {
     return strcmp(name[0], name[1]) == 0;
 }
 
-static struct row *find_shown_row(struct rows *rows, const char *name) {
+static struct merged_row *find_shown_row(struct merged_rows *rows, const char *name) {
     for (size_t i = 0; i < rows->count; i++) {
         if (strcmp(rows->row[i].shown_as, name) == 0) {
             return &rows->row[i];
@@ -273,13 +292,13 @@ static struct row *find_shown_row(struct rows *rows, const char *name) {
 
 /* Set `shown_as` of the rows that the table shows. A minor row is shown only if its mail is stuck,
  * and no other row shows stuck mail. */
-static void name_rows_that_matter(struct rows *rows) {
+static void name_rows_that_matter(struct merged_rows *rows) {
     bool shows_stuck = false;
-    for (const struct row *row = rows->row; row < rows->row + rows->count; row++) {
+    for (const struct merged_row *row = rows->row; row < rows->row + rows->count; row++) {
         shows_stuck |= row->mail.stuck_s > 0 && !mail_row_is_minor(row->rank, row->mail.queued);
     }
 
-    for (struct row *row = rows->row; row < rows->row + rows->count; row++) {
+    for (struct merged_row *row = rows->row; row < rows->row + rows->count; row++) {
         if (counter_is_of_sender(row->name) && row->mail.queued == 0 && !row->floods) {
             continue;
         }
@@ -291,7 +310,7 @@ static void name_rows_that_matter(struct rows *rows) {
 }
 
 /* Addresses send side by side, so the slowest one says when all mail is gone. */
-static void add_address(struct row *sum, const struct row *row) {
+static void add_address(struct merged_row *sum, const struct merged_row *row) {
     /* The free connections of an address without waiting mail are of no use to that of others. */
     if ((sum->mail.queued > 0) == (row->mail.queued > 0)) {
         sum->connections.used += row->connections.used;
@@ -306,13 +325,13 @@ static void add_address(struct row *sum, const struct row *row) {
     sum->floods |= row->floods;
     sum->outlives_queue |= row->outlives_queue;
     sum->opens_at = MAX(sum->opens_at, row->opens_at);
-    sum->needs_s = fmax(sum->needs_s, row->needs_s);
+    sum->drain_s = fmax(sum->drain_s, row->drain_s);
 }
 
 /* Join the rows of one receiver's source addresses. If a limit for all addresses has a row, that
  * includes their mail already, so they stay apart. */
-static void add_up_addresses(struct rows *rows) {
-    for (struct row *row = rows->row; row < rows->row + rows->count; row++) {
+static void add_up_addresses(struct merged_rows *rows) {
+    for (struct merged_row *row = rows->row; row < rows->row + rows->count; row++) {
         char receiver[sizeof row->shown_as];
         memcpy(receiver, row->shown_as, sizeof receiver);
         remove_address(receiver);
@@ -320,10 +339,10 @@ static void add_up_addresses(struct rows *rows) {
             continue;
         }
 
-        struct row *sum = find_shown_row(rows, receiver);
-        if (sum == NULL) {
+        struct merged_row *sum = find_shown_row(rows, receiver);
+        if (sum == NULL) { /* the first address becomes the row of the sum */
             memcpy(row->shown_as, receiver, sizeof receiver);
-        } else if (strcmp(sum->name, receiver) != 0) {
+        } else if (strcmp(sum->name, receiver) != 0) { /* no limit for all addresses */
             add_address(sum, row);
             row->shown_as[0] = '\0';
         }
@@ -332,7 +351,7 @@ static void add_up_addresses(struct rows *rows) {
 
 /* ---- the table ---- */
 
-static const char *queue_state_name(const struct row *row) {
+static const char *queue_state_name(const struct merged_row *row) {
     if (row->mail.queued == 0) {
         return MAIL_EMPTY;
     }
@@ -351,46 +370,49 @@ static json_t *percent_json(const struct mail_outcomes *outcomes, enum mail_outc
     return all > 0 ? json_integer((100 * outcomes->recent[outcome] + all / 2) / all) : json_null();
 }
 
-static void set(json_t *object, const char *key, json_t *value) {
+static void set_key(json_t *object, const char *key, json_t *value) {
     (void)json_object_set_new_nocheck(object, key, value);
 }
 
 static void set_outcomes(json_t *out, const struct mail_outcomes *outcomes) {
     const bool are_known = mail_outcomes_attempts(outcomes->total) > 0;
-    set(out, "deferred_percent", percent_json(outcomes, MAIL_DEFERRED));
-    set(out, "rejected_percent", percent_json(outcomes, MAIL_REJECTED));
-    set(out, "unreachable_percent", percent_json(outcomes, MAIL_UNREACHABLE));
-    set(out, "deferred_per_minute", number_if(are_known, outcomes->minute[MAIL_DEFERRED]));
-    set(out, "rejected_per_minute", number_if(are_known, outcomes->minute[MAIL_REJECTED]));
-    set(out, "accepted_at", number_if(outcomes->accepted_at > 0, outcomes->accepted_at));
-    set(out, "last_reply_at", number_if(outcomes->reply_at > 0, outcomes->reply_at));
-    set(out, "last_reply", outcomes->reply_at > 0 ? json_string(outcomes->reply) : json_null());
+    set_key(out, "deferred_percent", percent_json(outcomes, MAIL_DEFERRED));
+    set_key(out, "rejected_percent", percent_json(outcomes, MAIL_REJECTED));
+    set_key(out, "unreachable_percent", percent_json(outcomes, MAIL_UNREACHABLE));
+    set_key(out, "deferred_per_minute", number_if(are_known, outcomes->minute[MAIL_DEFERRED]));
+    set_key(out, "rejected_per_minute", number_if(are_known, outcomes->minute[MAIL_REJECTED]));
+    set_key(out, "accepted_at", number_if(outcomes->accepted_at > 0, outcomes->accepted_at));
+    set_key(out, "last_reply_at", number_if(outcomes->reply_at > 0, outcomes->reply_at));
+    set_key(out, "last_reply", outcomes->reply_at > 0 ? json_string(outcomes->reply) : json_null());
 }
 
-static json_t *row_json(const struct row *row, bool is_reported) {
+/* Return a row of the table. `is_reported` is false for one that no host has reported, whose
+ * rate of sending is unknown. */
+static json_t *row_json(const struct merged_row *row, bool is_reported) {
     const struct mail_figures *mail = &row->mail;
     const bool is_closed = mail->queued > 0 && mail->closed >= mail->queued;
     json_t *out = json_object();
 
-    set(out, "name", text_to_json_string(row->shown_as));
-    set(out, "state", json_string(row->is_listed ? queue_state_name(row) : MAIL_UNKNOWN));
-    set(out, "connections", number_if(row->connections.are_limited, row->connections.used));
-    set(out, "connection_limit", number_if(row->connections.are_limited, row->connections.limit));
-    set(out, "queued", number_if(row->is_listed, mail->queued));
-    set(out, "sent_per_minute", number_if(is_reported, mail->sent));
-    set(out, "oldest_ms", number_if(mail->queued > 0, 1000 * mail->oldest_s));
-    set(out, "empty_in_ms", row->is_listed ? empty_in_ms_json(row) : json_null());
-    set(out, "opens_at", number_if(is_closed && row->opens_at > 0, row->opens_at));
+    set_key(out, "name", text_to_json_string(row->shown_as));
+    set_key(out, "state", json_string(row->is_listed ? queue_state_name(row) : MAIL_UNKNOWN));
+    set_key(out, "connections", number_if(row->connections.are_limited, row->connections.used));
+    set_key(out, "connection_limit",
+            number_if(row->connections.are_limited, row->connections.limit));
+    set_key(out, "queued", number_if(row->is_listed, mail->queued));
+    set_key(out, "sent_per_minute", number_if(is_reported, mail->sent));
+    set_key(out, "oldest_ms", number_if(mail->queued > 0, 1000 * mail->oldest_s));
+    set_key(out, "empty_in_ms", row->is_listed ? empty_in_ms_json(row) : json_null());
+    set_key(out, "opens_at", number_if(is_closed && row->opens_at > 0, row->opens_at));
     set_outcomes(out, &mail->outcomes);
-    set(out, "floods", json_boolean(row->floods));
-    set(out, "outlives_queue", json_boolean(row->outlives_queue));
+    set_key(out, "floods", json_boolean(row->floods));
+    set_key(out, "outlives_queue", json_boolean(row->outlives_queue));
     return out;
 }
 
 /* The rows of senders come last. */
 static int compare_by_backlog(const void *one, const void *other) {
-    const struct row *a = one;
-    const struct row *b = other;
+    const struct merged_row *a = one;
+    const struct merged_row *b = other;
 
     if (counter_is_of_sender(a->name) != counter_is_of_sender(b->name)) {
         return counter_is_of_sender(a->name) ? 1 : -1;
@@ -403,8 +425,9 @@ static int compare_by_backlog(const void *one, const void *other) {
     return strcmp(a->name, b->name);
 }
 
-/* @return false: the host has no report, or one that lacks the queue */
-static bool merge_reports_of_host(struct rows *rows, const struct mail_host *host) {
+/* Add the rows of a host. Return false if its queue is not fully counted: it has no report, or
+ * one that lacks the queue. */
+static bool merge_reports_of_host(struct merged_rows *rows, const struct mail_host *host) {
     bool is_complete = host->reports->count > 0;
 
     for (size_t i = 0; i < host->reports->count; i++) {
@@ -424,7 +447,7 @@ static bool merge_reports_of_host(struct rows *rows, const struct mail_host *hos
     return is_complete;
 }
 
-static void estimate_drain_times(struct rows *rows, const struct mail_reports *reports) {
+static void estimate_drain_times(struct merged_rows *rows, const struct mail_reports *reports) {
     for (size_t i = 0; i < reports->count; i++) {
         const struct mail_report *report = reports->report[i];
         for (size_t k = 0; k < report->rows && has_queue(report); k++) {
@@ -434,7 +457,7 @@ static void estimate_drain_times(struct rows *rows, const struct mail_reports *r
 }
 
 json_t *mail_table_merge(const struct mail_host *host, size_t hosts) {
-    struct rows *rows = &(struct rows){.row = malloc(ROWS_MAX * sizeof *rows->row)};
+    struct merged_rows *rows = &(struct merged_rows){.row = malloc(ROWS_MAX * sizeof *rows->row)};
     if (rows->row == NULL) {
         return NULL;
     }
@@ -468,15 +491,20 @@ json_t *mail_table_merge(const struct mail_host *host, size_t hosts) {
 
         const size_t place = ++*of_kind;
         if (place <= MAIL_REPORT_LIMITS) {
-            (void)json_array_append_new(limits, row_json(&rows->row[i], true));
+            (void)json_array_append_new(limits, row_json(&rows->row[i], /* is_reported = */ true));
         } else {
             rows->left_out |= rows->row[i].mail.queued > 0;
         }
     }
 
-    json_t *table = json_pack("{s:o, s:I, s:o, s:b, s:b}", "limits", limits, "untried",
-                              (json_int_t)rows->untried, "uncounted_on", uncounted, "left_out",
-                              rows->left_out, "tried_only", rows->tried_only);
+    /* clang-format off */
+    json_t *table = json_pack("{s:o, s:I, s:o, s:b, s:b}",
+                              "limits", limits,
+                              "untried", (json_int_t)rows->untried,
+                              "uncounted_on", uncounted,
+                              "left_out", rows->left_out,
+                              "tried_only", rows->tried_only);
+    /* clang-format on */
     free(rows->row);
     return table;
 }
@@ -501,7 +529,7 @@ const json_t *mail_table_find_row(const json_t *table, const char *counter) {
 void mail_table_add_row_if_missing(json_t *table, slotshare *handle, const char *counter) {
     char name[SLOTSHARE_COUNTER_MAX + 1];
     struct slotshare_explanation why;
-    struct row row = {.name = name};
+    struct merged_row row = {.name = name};
     json_t *limits = json_object_get(table, "limits");
 
     mail_row_name(counter, name);
@@ -523,5 +551,5 @@ void mail_table_add_row_if_missing(json_t *table, slotshare *handle, const char 
         row.connections.used = why.counter[0].cluster_in_use;
         row.connections.limit = why.counter[0].limit;
     }
-    (void)json_array_append_new(limits, row_json(&row, false));
+    (void)json_array_append_new(limits, row_json(&row, /* is_reported = */ false));
 }
