@@ -1,13 +1,24 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Define the columns of each table of shmstat (view.h), in their order on the screen. A terminal of
- * 80 columns shows the table of counters up to REFUSALS/S.
+ * Define the columns of each table of shmstat, in their order on the screen. A terminal of 80
+ * columns shows the table of counters up to REFUSALS/S. Each line is a struct view_column (view.h):
+ *
+ *     {name in JSON, title, type in the row, format, where it is shown, offset in the row, help}
+ *
+ * A column without a name is only on screens, and one without a title is on none. The first column
+ * of a table identifies its rows. `sort` in `views` is the index of a column, so adjust it when you
+ * insert a column before that one.
  */
 #include "shm/monitor/format/view.h"
 
 #include <string.h>
 
 #include "base/macros.h"
+
+enum {
+    ONLY_METRICS = 0, /* for `where`: on no screen, and not in JSON */
+    NO_OFFSET = 0, /* for a row that is a JSON object, in which the column's name finds the value */
+};
 
 #define IN_COUNTER(member) offsetof(struct counter_row, member)
 static const struct view_column counter_columns[] = {
@@ -120,39 +131,41 @@ static const struct view_column member_columns[] = {
     {"silent_ms", "SILENT", VIEW_INT64, VIEW_AGE, VIEW_ALL, IN_MEMBER(stat.silent_ms),
      "time since the last message of the member; -1: none, or this host"},
     {"url", "URL", VIEW_CHARS, VIEW_PLAIN, VIEW_ALL, IN_MEMBER(stat.url), "address of its bridge"},
-    {"connected", NULL, VIEW_BOOL, VIEW_PLAIN, 0, IN_MEMBER(stat.connected),
+    {"connected", NULL, VIEW_BOOL, VIEW_PLAIN, ONLY_METRICS, IN_MEMBER(stat.connected),
      "1 if a message of the member came within two seconds, or for this host"},
-    {"coordinator", NULL, VIEW_BOOL, VIEW_PLAIN, 0, IN_MEMBER(stat.coordinator),
+    {"coordinator", NULL, VIEW_BOOL, VIEW_PLAIN, ONLY_METRICS, IN_MEMBER(stat.coordinator),
      "1 for the coordinator"},
 };
 
 /* The rows of the next two tables are JSON objects from the bridge's answers, so their columns have
  * no offset. */
 static const struct view_column node_columns[] = {
-    {"name", "NODE", VIEW_MEMBER_TEXT, VIEW_PLAIN, VIEW_SEARCHED, 0, "name of the member"},
-    {"in_use", "IN USE", VIEW_MEMBER_NUMBER, VIEW_COUNT, VIEW_ALL, 0,
+    {"name", "NODE", VIEW_MEMBER_TEXT, VIEW_PLAIN, VIEW_SEARCHED, NO_OFFSET, "name of the member"},
+    {"in_use", "IN USE", VIEW_MEMBER_NUMBER, VIEW_COUNT, VIEW_ALL, NO_OFFSET,
      "slots held, of the chosen counter or of all"},
-    {"share", "SHARE", VIEW_MEMBER_NUMBER, VIEW_COUNT, VIEW_ALL, 0,
+    {"share", "SHARE", VIEW_MEMBER_NUMBER, VIEW_COUNT, VIEW_ALL, NO_OFFSET,
      "slots that it can hold now; -1: no limit, unknown, or all counters"},
-    {"wants", "WANTS", VIEW_MEMBER_NUMBER, VIEW_COUNT, VIEW_ALL, 0, "slots held and requested"},
-    {"oldest_ms", "OLDEST", VIEW_MEMBER_NUMBER, VIEW_AGE, VIEW_ALL, 0,
+    {"wants", "WANTS", VIEW_MEMBER_NUMBER, VIEW_COUNT, VIEW_ALL, NO_OFFSET,
+     "slots held and requested"},
+    {"oldest_ms", "OLDEST", VIEW_MEMBER_NUMBER, VIEW_AGE, VIEW_ALL, NO_OFFSET,
      "age of its oldest slot; -1: it holds none, or unknown"},
-    {"state", "STATE", VIEW_MEMBER_TEXT, VIEW_PLAIN, VIEW_ALL, 0,
+    {"state", "STATE", VIEW_MEMBER_TEXT, VIEW_PLAIN, VIEW_ALL, NO_OFFSET,
      "this node, connected, silent, or no contact"},
-    {"role", "ROLE", VIEW_MEMBER_TEXT, VIEW_PLAIN, VIEW_ALL, 0, "coordinator, witness, or empty"},
-    {"session", NULL, VIEW_MEMBER_BOOL, VIEW_PLAIN, VIEW_JSON, 0,
+    {"role", "ROLE", VIEW_MEMBER_TEXT, VIEW_PLAIN, VIEW_ALL, NO_OFFSET,
+     "coordinator, witness, or empty"},
+    {"session", NULL, VIEW_MEMBER_BOOL, VIEW_PLAIN, VIEW_JSON, NO_OFFSET,
      "whether it has a session; without one it uses only its reserve"},
-    {"silent_ms", "SILENT", VIEW_MEMBER_NUMBER, VIEW_AGE, VIEW_ALL, 0,
+    {"silent_ms", "SILENT", VIEW_MEMBER_NUMBER, VIEW_AGE, VIEW_ALL, NO_OFFSET,
      "time since its last message; -1: none, or this host"},
 };
 
 static const struct view_column event_columns[] = {
-    {"time_ms", "TIME", VIEW_MEMBER_NUMBER, VIEW_TIME, VIEW_SEARCHED, 0, "time since 1970"},
-    {"level", "LEVEL", VIEW_MEMBER_TEXT, VIEW_PLAIN, VIEW_SEARCHED, 0,
+    {"time_ms", "TIME", VIEW_MEMBER_NUMBER, VIEW_TIME, VIEW_SEARCHED, NO_OFFSET, "time since 1970"},
+    {"level", "LEVEL", VIEW_MEMBER_TEXT, VIEW_PLAIN, VIEW_SEARCHED, NO_OFFSET,
      "error, warning, notice, info or debug"},
-    {"event", "EVENT", VIEW_MEMBER_TEXT, VIEW_PLAIN, VIEW_SEARCHED, 0, "name of the event"},
-    {"text", "WHAT", VIEW_MEMBER_TEXT, VIEW_PLAIN, VIEW_SEARCHED, 0, "key=value pairs"},
-    {"number", NULL, VIEW_MEMBER_NUMBER, VIEW_PLAIN, VIEW_JSON, 0,
+    {"event", "EVENT", VIEW_MEMBER_TEXT, VIEW_PLAIN, VIEW_SEARCHED, NO_OFFSET, "name of the event"},
+    {"text", "WHAT", VIEW_MEMBER_TEXT, VIEW_PLAIN, VIEW_SEARCHED, NO_OFFSET, "key=value pairs"},
+    {"number", NULL, VIEW_MEMBER_NUMBER, VIEW_PLAIN, VIEW_JSON, NO_OFFSET,
      "number of the event since the bridge started, from 1"},
 };
 
@@ -189,7 +202,7 @@ static const struct view_column segment_columns[] = {
     SEGMENT("coordinator", VIEW_CHARS, stat.coordinator, "name of the coordinator; empty: unknown"),
     SEGMENT("drained", VIEW_BOOL, stat.drained,
             "whether an operator drained this host, so that it gets no new slots"),
-    {"bridge_alive", NULL, VIEW_BOOL, VIEW_PLAIN, 0, IN_SEGMENT(stat.bridge_alive),
+    {"bridge_alive", NULL, VIEW_BOOL, VIEW_PLAIN, ONLY_METRICS, IN_SEGMENT(stat.bridge_alive),
      "1 when a bridge serves the segment"},
 };
 
@@ -207,7 +220,8 @@ static const struct view_column blocked_columns[] = {
      "number of such replies"},
 };
 
-/* The fields of a struct view up to `row_size`, and then `rows` and `count`. */
+/* VIEW() describes a table. ROWS() names the members of struct snapshot that point to its rows, and
+ * that count them. */
 #define VIEW(view_name, table, row_type, help_text)                                                \
     .name = (view_name), .help = (help_text), .column = (table), .columns = ARRAY_SIZE(table),     \
     .row_size = sizeof(row_type)
@@ -267,6 +281,7 @@ const void *view_rows(const struct snapshot *snapshot, enum view_name name, size
         return snapshot->blocked;
     }
 
+    /* The member is a pointer to the row type of this view, so copy it rather than cast it. */
     memcpy(&rows, start + views[name].rows, sizeof rows);
     memcpy(count, start + views[name].count, sizeof *count);
     return rows;

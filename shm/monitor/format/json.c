@@ -1,6 +1,11 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Write a snapshot of the segment as one JSON object on one line, for scripts (json.h).
+ * Write a snapshot of the segment as one JSON object on one line, for scripts. Each table of view.h
+ * becomes an array with an object for each row, whose keys are the columns that are marked
+ * VIEW_JSON. So a new column needs no change here.
+ *
+ * The list of problems, the cluster and the table of mail are no such tables. Their fields are
+ * described by hand in snapshot_json_help(), which must follow any change of them.
  */
 #include "shm/monitor/format/json.h"
 
@@ -16,7 +21,7 @@ static json_t *cell_json(const struct view_column *column, const void *row) {
 
     const int64_t number = view_cell_number(column, row);
     if (column->type == VIEW_UINT64 && number == INT64_MAX) {
-        return json_null(); /* unknown */
+        return json_null(); /* UINT64_MAX means unknown, and view_cell_number() has capped it */
     }
     if (column->type == VIEW_BOOL || column->type == VIEW_MEMBER_BOOL) {
         return json_boolean(number != 0);
@@ -78,11 +83,14 @@ json_t *snapshot_json(const struct snapshot *snapshot) {
                               cluster != NULL ? json_incref(cluster) : json_array());
     (void)json_object_set(root, "mail", snapshot->mail);
 
-    for (enum view_name name = 0; name < VIEWS && root != NULL; name++) {
+    if (root == NULL) {
+        return NULL;
+    }
+    for (enum view_name name = 0; name < VIEWS; name++) {
         if (json_object_set_new(root, view_table_definition(name)->name,
                                 snapshot_rows_json(snapshot, name)) != 0) {
             json_decref(root);
-            root = NULL;
+            return NULL;
         }
     }
     return root;

@@ -1,5 +1,15 @@
 /* SPDX-License-Identifier: MIT */
-/* Write the table of waiting mail, as a table for people and as metrics for Prometheus. */
+/*
+ * Write the table of waiting mail (mail/table.h), as text for an operator and as metrics for
+ * Prometheus. The text looks like this:
+ *
+ *     LIMIT    CONNECTIONS   QUEUED   SENT/MIN   REFUSED   OLDEST   EMPTY IN
+ *     google      10 of 10    4,210        300        2%   12 min     14 min
+ *
+ * The table is a JSON object, whose keys mail_table_describe_json() lists. It is not trusted, so a
+ * figure that is missing, null or negative is unknown. A *row* is one limit in that JSON, and a
+ * *line* is its formatted cells.
+ */
 #include "shm/monitor/format/mail.h"
 
 #include <inttypes.h>
@@ -12,16 +22,23 @@
 #include "shm/util/json_fields.h"
 #include "shm/util/text.h"
 
-/* ---- for people ---- */
+/* ---- as text ---- */
 
 /* The columns after that of the names. */
 enum { CONNECTIONS, QUEUED, SENT, REFUSED, OLDEST, EMPTY_IN, COLUMNS };
 
 enum {
     CELL_BYTES = 96,
-    GAP = 3,            /* spaces between columns */
-    LINE_COLUMNS = 100, /* the width of wrapped text, if the output is no terminal */
+    GAP = 3,                       /* spaces between columns */
+    LINE_COLUMNS = 100,            /* the width of wrapped text, if the output is no terminal */
+    UNWRAPPED_COLUMNS = INT16_MAX, /* a width at which no sentence is wrapped */
+    SENTENCE_BYTES = 1024,
 };
+
+enum { MINUTE_S = 60, HOUR_S = 3600, DAY_S = 86400 };
+
+/* An array of widths has that of the names first, and then one for each column. */
+enum { NAME_WIDTH, FIRST_CELL_WIDTH, WIDTHS = FIRST_CELL_WIDTH + COLUMNS };
 
 struct line {
     char name[SLOTSHARE_COUNTER_MAX + 1];
@@ -54,7 +71,12 @@ static struct short_text format_rounded_duration(int64_t ms) {
         int64_t from_s; /* each unit is used from two of them on */
         int64_t seconds;
         const char *name;
-    } units[] = {{172800, 86400, "days"}, {7200, 3600, "h"}, {120, 60, "min"}, {0, 1, "s"}};
+    } units[] = {
+        {INT64_C(2) * DAY_S, DAY_S, "days"},
+        {INT64_C(2) * HOUR_S, HOUR_S, "h"},
+        {INT64_C(2) * MINUTE_S, MINUTE_S, "min"},
+        {0, 1, "s"},
+    };
     struct short_text out;
     const int64_t seconds = ms / 1000;
 
@@ -68,6 +90,8 @@ static struct short_text format_rounded_duration(int64_t ms) {
     return out;
 }
 
+/* Format the figure `key` of a row. Without one, write "-" if the row has no mail, and otherwise
+ * "unknown". */
 static void set_cell(char cell[CELL_BYTES], const json_t *row, const char *key,
                      struct short_text (*format)(int64_t number)) {
     const char *absent = field_equals(row, "state", MAIL_EMPTY) ? "-" : "unknown";
@@ -91,6 +115,7 @@ static void format_drain_time_cell(char cell[CELL_BYTES], const json_t *row) {
     }
 }
 
+/* Append "or more" if the cell has a number. */
 static void mark_as_lower_bound(char cell[CELL_BYTES]) {
     const size_t length = strlen(cell);
 
@@ -147,26 +172,32 @@ static struct line format_table_line(const json_t *row, bool tried_only) {
     return line;
 }
 
-/* @param width  first that of the names, and then that of each column */
-static void widen_columns(const struct line *line, int width[COLUMNS + 1]) {
+/* Raise each width to what this line needs. */
+static void widen_columns(const struct line *line, int width[WIDTHS]) {
     for (size_t i = 0; i <= COLUMNS; i++) {
-        const int needed = text_width(i == 0 ? line->name : line->cell[i - 1]);
+        const int needed =
+            text_width(i == NAME_WIDTH ? line->name : line->cell[i - FIRST_CELL_WIDTH]);
         width[i] = MAX(needed, width[i]);
     }
 }
 
-static void print_aligned(FILE *out, const struct line *line, const int width[COLUMNS + 1]) {
-    fprintf(out, "%s%*s", line->name, width[0] - text_width(line->name), "");
+static void print_aligned(FILE *out, const struct line *line, const int width[WIDTHS]) {
+    fprintf(out, "%s%*s", line->name, width[NAME_WIDTH] - text_width(line->name), "");
     for (size_t i = 0; i < COLUMNS; i++) {
-        fprintf(out, "%*s", GAP + width[i + 1], line->cell[i]);
+        fprintf(out, "%*s", GAP + width[FIRST_CELL_WIDTH + i], line->cell[i]);
     }
     fputc('\n', out);
 }
 
 static void print_rows(FILE *out, const json_t *rows, bool tried_only) {
-    static const struct line titles = {
-        "LIMIT", {"CONNECTIONS", "QUEUED", "SENT/MIN", "REFUSED", "OLDEST", "EMPTY IN"}};
-    int width[COLUMNS + 1] = {0};
+    static const struct line titles = {.name = "LIMIT",
+                                       .cell = {[CONNECTIONS] = "CONNECTIONS",
+                                                [QUEUED] = "QUEUED",
+                                                [SENT] = "SENT/MIN",
+                                                [REFUSED] = "REFUSED",
+                                                [OLDEST] = "OLDEST",
+                                                [EMPTY_IN] = "EMPTY IN"}};
+    int width[WIDTHS] = {0};
     size_t i;
     json_t *row;
 
@@ -185,12 +216,13 @@ static void print_rows(FILE *out, const json_t *rows, bool tried_only) {
 
 static void print_sentence(FILE *out, char *text) {
     const int columns = terminal_width(out);
-    text_wrap(out, text_make_printable(text), columns > 0 ? columns : INT16_MAX, 0, 2);
+    text_wrap(out, text_make_printable(text), columns > 0 ? columns : UNWRAPPED_COLUMNS,
+              /* first = */ 0, /* rest = */ 2);
 }
 
 static void print_failures(FILE *out, const json_t *row) {
-    char text[1024];
-    const struct line line = format_table_line(row, false);
+    char text[SENTENCE_BYTES];
+    const struct line line = format_table_line(row, /* tried_only = */ false);
 
     if (refused_percent(row) > 0 && *field_text(row, "last_reply") != '\0') {
         (void)snprintf(text, sizeof text,
@@ -207,8 +239,8 @@ static void print_failures(FILE *out, const json_t *row) {
     }
 }
 
-/* Return the rows for people, those of single senders first. The sum of all senders repeats mail
- * that other rows have, and is left out. */
+/* Return a new array of the rows to print, those of single senders first. The sum of all senders
+ * repeats mail that other rows have, and is left out. */
 static json_t *select_rows(const json_t *table) {
     json_t *rows = json_array();
     size_t senders = 0;
@@ -217,7 +249,8 @@ static json_t *select_rows(const json_t *table) {
 
     json_array_foreach(json_object_get(table, "limits"), i, row) {
         if (counter_is_of_sender(field_text(row, "name"))) {
-            (void)json_array_insert(rows, senders++, row);
+            (void)json_array_insert(rows, senders, row);
+            senders++;
         } else if (!field_equals(row, "name", MAIL_ROW_OF_SENDERS)) {
             (void)json_array_append(rows, row);
         }
@@ -226,7 +259,7 @@ static json_t *select_rows(const json_t *table) {
 }
 
 static void print_uncounted_hosts(FILE *out, const json_t *hosts) {
-    char text[1024] = "";
+    char text[SENTENCE_BYTES] = "";
     size_t i;
     json_t *host;
 
@@ -247,7 +280,8 @@ static void print_uncounted_hosts(FILE *out, const json_t *hosts) {
     (void)fclose(sentence);
 
     const int columns = terminal_width(out);
-    text_wrap(out, text_make_printable(text), columns > 0 ? columns : LINE_COLUMNS, 0, 0);
+    text_wrap(out, text_make_printable(text), columns > 0 ? columns : LINE_COLUMNS, /* first = */ 0,
+              /* rest = */ 0);
 }
 
 bool mail_table_has_reported_rows(const json_t *table) {
@@ -323,6 +357,7 @@ static void write_last_reply(FILE *out, const json_t *row) {
     if (replied_at <= 0) {
         return;
     }
+    /* Read "421" and "4.7.0" from "421-4.7.0 Try again later". The second part is optional. */
     if (sscanf(field_text(row, "last_reply"), "%3[0-9]%*1[ -]%9[0-9.]", code, status) < 1) {
         return;
     }

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
-/** Write the table of mail (shm/monitor/mail/table.h) for people, and as metrics. It can come from
+/** Write the table of mail (shm/monitor/mail/table.h) as text, and as metrics. It can come from
  * the status file, so it is not trusted. */
 #include <jansson.h>
 #include <stdio.h>

@@ -1,5 +1,9 @@
 /* SPDX-License-Identifier: MIT */
-/* Convert overrides and throttles to JSON. */
+/*
+ * Convert overrides and throttles to JSON. An *override* is a temporary limit that an operator has
+ * set. A *throttle*, or back-off, is one that slotshare has set because a receiver has replied that
+ * it gets too much. Both are a struct conf_override, and only a throttle has the key "lowered".
+ */
 #include "shm/monitor/format/override_json.h"
 
 #include "conf/base/name.h"
@@ -12,6 +16,7 @@ static json_t *throttle_cause_json(const struct conf_override *override) {
         return NULL;
     }
 
+    /* With `times` of 0, the limit rises by the clock. */
     /* clang-format off */
     return json_pack("{s:o, s:I, s:o, s:i, s:b}",
                      "node", text_to_json_string(lowered->node),
@@ -26,6 +31,7 @@ json_t *override_json(const struct conf_override *override) {
     char section[CONF_SECTION_TEXT];
     char counter[SLOTSHARE_COUNTER_MAX + 1];
 
+    /* A throttle always names its counter, even if it is stored for a section. */
     memcpy(counter, override->counter, sizeof counter);
     if (counter[0] == '\0' && conf_override_is_back_off(override)) {
         name_of_section_counter(override->scope, override->binding, override->name,
@@ -46,6 +52,9 @@ json_t *override_json(const struct conf_override *override) {
 }
 
 json_t *override_user_and_reason_json(const struct conf_note *note) {
-    return json_pack("{s:o*, s:o*}", "user", text_json_if_nonempty(note->user), "reason",
-                     text_json_if_nonempty(note->reason));
+    /* clang-format off */
+    return json_pack("{s:o*, s:o*}",
+                     "user", text_json_if_nonempty(note->user),
+                     "reason", text_json_if_nonempty(note->reason));
+    /* clang-format on */
 }

@@ -1,5 +1,15 @@
 /* SPDX-License-Identifier: MIT */
-/* Write a snapshot and its list of problems as Prometheus metrics. */
+/*
+ * Write a snapshot and its list of problems as Prometheus metrics, such as
+ *
+ *     # TYPE slotshare_counter_in_use gauge
+ *     # HELP slotshare_counter_in_use Slots held on this host.
+ *     slotshare_counter_in_use{counter="NAME",scope="SCOPE"} 3
+ *
+ * Most metrics are a column of one of shmstat's tables (view.h), with a sample for each row. Names
+ * carry meaning: a metric with "_total" has the type counter, one with "_seconds" has that unit,
+ * and a column with "_ms" is converted to seconds.
+ */
 #include "shm/monitor/format/prometheus.h"
 
 #include <ctype.h>
@@ -55,12 +65,13 @@ static const struct metric {
     {"member_silent_seconds", VIEW_MEMBERS, "silent_ms"},
     {"blocked_seconds", VIEW_BLOCKED, "age_ms"},
 };
-enum { METRICS = ARRAY_SIZE(metrics), HELP_BYTES = 128 };
+enum { METRICS = ARRAY_SIZE(metrics), HELP_BYTES = 128, ASCII_DELETE = 0x7f };
 
 #define PROBLEM_HELP "Age of each entry in the list of what is wrong in the whole cluster"
 
-/* Write the help of a column as a sentence, without what is said about its special values. */
-static const char *write_metric_help(const struct metric *metric, char out[HELP_BYTES]) {
+/* Write the help of a column as a sentence into `out`, and return `out`. What follows a
+ * semicolon is about special values, and is left out. */
+static const char *format_metric_help(const struct metric *metric, char out[HELP_BYTES]) {
     const char *help = view_column(metric->view, metric->field)->help;
 
     (void)snprintf(out, HELP_BYTES, "%c%.*s", toupper(*help), (int)strcspn(help + 1, ";"),
@@ -78,7 +89,7 @@ void metrics_write_quoted_label_value(FILE *out, const char *text) {
         if (c == '"' || c == '\\') {
             fputc('\\', out);
         }
-        const bool is_control = c < 0x20 || c == 0x7f;
+        const bool is_control = c < ' ' || c == ASCII_DELETE;
         fputc(is_control ? '?' : c, out);
     }
     fputc('"', out);
@@ -100,6 +111,7 @@ void metrics_write_head(FILE *out, enum metrics_format format, const char *name,
 
 static void write_metric_sample(FILE *out, const struct metric *metric,
                                 const struct view_column *column, const void *row) {
+    /* The label that distinguishes the rows of a view. Its value is the view's first column. */
     static const char *const labels[] = {[VIEW_COUNTERS] = "counter",
                                          [VIEW_MEMBERS] = "member",
                                          [VIEW_BLOCKED] = "receiver",
@@ -171,7 +183,9 @@ static void hide_senders(struct problem_list *problems) {
     }
 }
 
-/* An alert begins again when a label changes, so leave out the address of the moment. */
+/* Return the command of a problem as the value of a label. An alert begins again when a label
+ * changes, so replace an address, which can change from one reading to the next, by a
+ * placeholder. */
 static const char *command_for_label(const struct problem *row) {
     if (strcmp(row->kind, "without-slot") == 0 && row->command[0] != '\0') {
         return "ignore_connections_to = ADDRESS";
@@ -191,7 +205,8 @@ static void write_all_problem_metrics(FILE *out, enum metrics_format format,
     metrics_write_head(out, format, "trouble_seconds", PROBLEM_HELP);
     for (const struct problem *row = problems.row; row < problems.row + problems.count; row++) {
         const char *command = command_for_label(row);
-        const char *const label[][2] = {
+        enum { LABEL_NAME, LABEL_VALUE, LABEL_PARTS };
+        const char *const label[][LABEL_PARTS] = {
             {"kind", row->kind},   {"level", problem_level_name(row->level)},
             {"member", row->node}, {"about", row->about},
             {"what", row->what},   {"advice", row->advice},
@@ -199,8 +214,9 @@ static void write_all_problem_metrics(FILE *out, enum metrics_format format,
         const int64_t age = row->since != 0 ? time(NULL) - row->since : 0;
 
         for (size_t i = 0; i < ARRAY_SIZE(label); i++) {
-            fprintf(out, "%s%s=", i == 0 ? "slotshare_trouble_seconds{" : ",", label[i][0]);
-            metrics_write_quoted_label_value(out, label[i][1]);
+            fprintf(out, "%s%s=", i == 0 ? "slotshare_trouble_seconds{" : ",",
+                    label[i][LABEL_NAME]);
+            metrics_write_quoted_label_value(out, label[i][LABEL_VALUE]);
         }
         fprintf(out, "} %" PRId64 "\n", MAX(age, 0));
     }
@@ -215,7 +231,7 @@ void metrics_write(FILE *out, enum metrics_format format, const struct snapshot 
         size_t count;
         const char *rows = view_rows(snapshot, metric->view, &count);
 
-        metrics_write_head(out, format, metric->name, write_metric_help(metric, help));
+        metrics_write_head(out, format, metric->name, format_metric_help(metric, help));
         for (size_t i = 0; i < count; i++) {
             write_metric_sample(out, metric, column,
                                 rows + i * view_table_definition(metric->view)->row_size);
@@ -251,7 +267,7 @@ void metrics_print_descriptions(FILE *out) {
 
     for (size_t i = 0; i < METRICS; i++) {
         fprintf(out, "  slotshare_%s\n      %s\n", metrics[i].name,
-                write_metric_help(&metrics[i], help));
+                format_metric_help(&metrics[i], help));
     }
     mail_table_describe_metrics(out);
     fputs("  slotshare_trouble_seconds\n      " PROBLEM_HELP "\n", out);

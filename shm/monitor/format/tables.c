@@ -1,5 +1,11 @@
 /* SPDX-License-Identifier: MIT */
-/* Print a snapshot as plain text: its problems, a summary, and the tables of view.h. */
+/*
+ * Print a snapshot as plain text, as `shmstat --once` does: first its problems, then a summary with
+ * one fact on each line, and then the tables that the caller has chosen. A *view* is the definition
+ * of one such table, and view.h lays out and formats its cells.
+ *
+ * On a terminal, problems are wrapped between words. Elsewhere, each stays on one line.
+ */
 #include "shm/monitor/format/tables.h"
 
 #include <limits.h>
@@ -8,21 +14,24 @@
 
 #include "shm/monitor/format/view.h"
 
-enum { CELL_MAX = 512 };
+enum {
+    CELL_MAX = 512,      /* bytes */
+    ANY_WIDTH = INT_MAX, /* a width at which no column is left out */
+};
 
-static void print_table(FILE *out, const struct view *view, const void **list, size_t count,
+static void print_table(FILE *out, const struct view *view, const void **rows, size_t count,
                         int max_width) {
     struct view_layout layout;
     char cell[CELL_MAX];
 
-    view_lay_out_columns(view, VIEW_TEXT, list, count, max_width, 0, &layout);
+    view_lay_out_columns(view, VIEW_TEXT, rows, count, max_width, /* skip = */ 0, &layout);
 
     /* Line 0 has the titles. */
     for (size_t line = 0; line <= count; line++) {
         for (size_t i = 0; i < layout.count; i++) {
             const struct view_column *column = layout.column[i];
             const bool is_last = i + 1 == layout.count;
-            const void *row = line > 0 ? list[line - 1] : NULL;
+            const void *row = line > 0 ? rows[line - 1] : NULL;
             const bool ends_with_text = is_last && view_column_is_text(column);
             const int width = ends_with_text ? 0 : layout.width[i]; /* no trailing spaces */
 
@@ -32,20 +41,23 @@ static void print_table(FILE *out, const struct view *view, const void **list, s
     }
 }
 
+/* Sort the rows of a view, and print them with the columns that fit. @return false: out of
+ * memory */
 static bool print_view_as_table(FILE *out, const struct snapshot *snapshot, enum view_name name,
                                 int max_width) {
     const struct view *view = view_table_definition(name);
     size_t count = 0;
-    const void **list = view_list_rows(snapshot, name, &count);
+    const void **rows = view_list_rows(snapshot, name, &count);
 
-    if (list == NULL) {
+    if (rows == NULL) {
         return false;
     }
 
-    view_sort(view, list, count, view->sort, name == VIEW_EVENTS); /* the newest event last */
+    /* Numbers are sorted from high to low, but the newest event belongs at the end. */
+    view_sort(view, rows, count, view->sort, /* reverse = */ name == VIEW_EVENTS);
     fputc('\n', out);
-    print_table(out, view, list, count, max_width);
-    free(list);
+    print_table(out, view, rows, count, max_width);
+    free(rows);
     return true;
 }
 
@@ -64,13 +76,13 @@ static void print_word_wrapped(FILE *out, const char *label, const struct proble
     enum { INDENT = 2 };
     struct problem copy = *problem;
     char line[PROBLEM_TEXT_MAX];
-    char text[PROBLEM_TEXT_MAX + 16];
+    char text[PROBLEM_TEXT_MAX + 16]; /* also has the label */
 
     copy.command[0] = '\0';
     problem_format(&copy, line);
     (void)snprintf(text, sizeof text, "%s: %s%s", label, line,
                    problem->command[0] != '\0' ? ":" : "");
-    text_wrap(out, text, columns, 0, INDENT);
+    text_wrap(out, text, columns, /* first = */ 0, /* rest = */ INDENT);
 
     if (problem->command[0] != '\0') {
         memcpy(copy.command, problem->command, sizeof copy.command);
@@ -79,7 +91,8 @@ static void print_word_wrapped(FILE *out, const char *label, const struct proble
 }
 
 void tables_print_problem_list(FILE *out, const struct problem_list *problems) {
-    static const char *const labels[] = {"note", "WARNING", "CRITICAL"};
+    static const char *const labels[] = {
+        [PROBLEM_NOTE] = "note", [PROBLEM_WARNING] = "WARNING", [PROBLEM_CRITICAL] = "CRITICAL"};
     const int columns = terminal_width(out);
     char text[PROBLEM_TEXT_MAX];
 
@@ -95,18 +108,18 @@ void tables_print_problem_list(FILE *out, const struct problem_list *problems) {
 
 bool tables_show_nodes(FILE *out, const struct snapshot *snapshot) {
     const int columns = terminal_width(out);
-    return print_view_as_table(out, snapshot, VIEW_NODES, columns > 0 ? columns : INT_MAX);
+    return print_view_as_table(out, snapshot, VIEW_NODES, columns > 0 ? columns : ANY_WIDTH);
 }
 
 /* Print a table, and the remarks that belong below it. @return false: out of memory */
-static bool show_view(FILE *out, const struct snapshot *snapshot, enum view_name name,
-                      const char *problem) {
+static bool print_view_with_remarks(FILE *out, const struct snapshot *snapshot, enum view_name name,
+                                    const char *bridge_error) {
     bool ok = true;
 
     if (name != VIEW_NODES || snapshot->answered) {
-        ok = print_view_as_table(out, snapshot, name, INT_MAX);
-    } else if (problem[0] != '\0' && snapshot->segment.stat.clustered) {
-        fprintf(out, "\nhosts are not known: %s\n", problem);
+        ok = print_view_as_table(out, snapshot, name, ANY_WIDTH);
+    } else if (bridge_error[0] != '\0' && snapshot->segment.stat.clustered) {
+        fprintf(out, "\nhosts are not known: %s\n", bridge_error);
     }
 
     if (name == VIEW_COUNTERS && snapshot->idle > 0) {
@@ -119,21 +132,22 @@ static bool show_view(FILE *out, const struct snapshot *snapshot, enum view_name
     return ok;
 }
 
-static bool show_views(FILE *out, const struct snapshot *snapshot, unsigned views,
-                       const char *problem) {
-    bool ok = true;
-
-    for (int name = 0; name < VIEWS && ok; name++) {
+static bool print_views(FILE *out, const struct snapshot *snapshot, unsigned views,
+                        const char *bridge_error) {
+    for (int name = 0; name < VIEWS; name++) {
         const bool is_wanted = (views & 1U << name) != 0;
         if (!is_wanted || (name == VIEW_MEMBERS && snapshot->members == 0)) {
             continue;
         }
-        ok = show_view(out, snapshot, (enum view_name)name, problem);
+        if (!print_view_with_remarks(out, snapshot, (enum view_name)name, bridge_error)) {
+            return false;
+        }
     }
-    return ok;
+    return true;
 }
 
-bool tables_show(FILE *out, const struct snapshot *snapshot, unsigned views, const char *problem) {
+bool tables_show(FILE *out, const struct snapshot *snapshot, unsigned views,
+                 const char *bridge_error) {
     struct view_facts facts;
     struct problem_list problems;
 
@@ -144,5 +158,5 @@ bool tables_show(FILE *out, const struct snapshot *snapshot, unsigned views, con
     for (size_t i = 0; i < facts.count; i++) {
         fprintf(out, "%-12s %s\n", facts.fact[i].label, facts.fact[i].text);
     }
-    return show_views(out, snapshot, views, problem);
+    return print_views(out, snapshot, views, bridge_error);
 }

@@ -12,12 +12,13 @@
 
 /**
  * Print the problems, the facts about the segment, then tables.
- * @param views    the tables, as bits 1U << VIEW_COUNTERS and so on; members and nodes only if
- *               there are any
- * @param problem  why the bridge has not answered; "": it has, or was not asked
+ * @param views         the tables, as bits 1U << VIEW_COUNTERS and so on; members and nodes only if
+ *                      there are any
+ * @param bridge_error  why the bridge has not answered; "": it has, or was not asked
  * @return false: out of memory
  */
-bool tables_show(FILE *out, const struct snapshot *snapshot, unsigned views, const char *problem);
+bool tables_show(FILE *out, const struct snapshot *snapshot, unsigned views,
+                 const char *bridge_error);
 
 /** Print the table of nodes, with the columns that fit a terminal. @return false: out of memory */
 bool tables_show_nodes(FILE *out, const struct snapshot *snapshot);

@@ -1,6 +1,13 @@
 /* SPDX-License-Identifier: MIT */
-/* Read, format, lay out and sort the cells of shmstat's tables, whose columns are in columns.c.
- * Also write the summary above the tables. */
+/*
+ * Read, format, lay out and sort the cells of shmstat's tables, and write the summary above them.
+ *
+ * A *view* defines one table, and its columns are in columns.c. The code here does not know the
+ * types of the rows. A row is either a structure of snapshot.h, in which a column has an offset and
+ * a type, or a pointer to a JSON object from the bridge, in which a column has a key (the types
+ * VIEW_MEMBER_*). A *list* is an array of pointers to rows, so sorting does not change the
+ * snapshot.
+ */
 #include "shm/monitor/format/view.h"
 
 #include <inttypes.h>
@@ -16,8 +23,8 @@
 
 enum {
     CELL_MAX = 512,
-    NAME_PART = 2, /* the first column may use half of the width */
-    CUT_MIN = 10,  /* minimum width to show a cut text */
+    FIRST_COLUMN_DIVISOR = 2, /* the first column may use half of the width */
+    CUT_MIN = 10,             /* minimum width to show a cut text */
 };
 
 /* ---- cells ---- */
@@ -41,7 +48,7 @@ const char *view_cell_text(const struct view_column *column, const void *row) {
 
 int64_t view_cell_number(const struct view_column *column, const void *row) {
     const void *place = (const char *)row + column->offset;
-    const json_t *member = NULL;
+    const json_t *value = NULL;
 
     switch (column->type) {
     case VIEW_INT:
@@ -52,17 +59,17 @@ int64_t view_cell_number(const struct view_column *column, const void *row) {
     case VIEW_UINT64:
         return *(const uint64_t *)place > INT64_MAX ? INT64_MAX : *(const int64_t *)place;
     case VIEW_MEMBER_NUMBER:
-        member = json_object_get(*(json_t *const *)row, column->field);
-        return json_is_integer(member) ? json_integer_value(member) : -1;
+        value = json_object_get(*(json_t *const *)row, column->field);
+        return json_is_integer(value) ? json_integer_value(value) : -1;
     case VIEW_MEMBER_BOOL:
         return field_is_true(*(json_t *const *)row, column->field);
-    default:
+    default: /* VIEW_INT64 */
         return *(const int64_t *)place;
     }
 }
 
-/* Print a cell as view_print_padded(), without spaces. */
-static void print_cell(const struct view_column *column, const void *row, char *out, size_t size) {
+/* Write a cell as view_print_padded() does, but without spaces. */
+static void format_cell(const struct view_column *column, const void *row, char *out, size_t size) {
     if (row == NULL) {
         snprintf(out, size, "%s", column->title);
         return;
@@ -90,7 +97,7 @@ void view_print_padded(const struct view_column *column, const void *row, int wi
                        size_t size) {
     char cell[CELL_MAX];
 
-    print_cell(column, row, cell, sizeof cell);
+    format_cell(column, row, cell, sizeof cell);
 
     const int missing = width - text_width(cell);
     const int spaces = MAX(missing, 0);
@@ -106,7 +113,7 @@ static int column_width(const struct view_column *column, const void **list, siz
     char cell[CELL_MAX];
 
     for (size_t i = 0; i < count; i++) {
-        print_cell(column, list[i], cell, sizeof cell);
+        format_cell(column, list[i], cell, sizeof cell);
         if (text_width(cell) > width) {
             width = text_width(cell);
         }
@@ -117,8 +124,9 @@ static int column_width(const struct view_column *column, const void **list, siz
 void view_lay_out_columns(const struct view *view, unsigned where, const void **list, size_t count,
                           int room, size_t skip, struct view_layout *out) {
     const int name_width = column_width(&view->column[0], list, count);
-    const int reserved = MIN(name_width, room / NAME_PART);
+    const int reserved = MIN(name_width, room / FIRST_COLUMN_DIVISOR);
     int free_width = room - reserved;
+    size_t left_to_skip = skip;
 
     out->count = 1;
     out->column[0] = &view->column[0];
@@ -127,8 +135,8 @@ void view_lay_out_columns(const struct view *view, unsigned where, const void **
         if ((column->where & where) == 0) {
             continue;
         }
-        if (skip > 0) {
-            skip--;
+        if (left_to_skip > 0) {
+            left_to_skip--;
             continue;
         }
 
@@ -170,7 +178,7 @@ struct sorting {
     const struct view_column *column;
     const struct view_column *tie_breaker;
     bool reverse;
-    bool held_first; /* counters that delay mail come first */
+    bool delaying_first; /* counters that delay mail come first */
 };
 
 int view_compare(const struct view_column *column, const void *a, const void *b) {
@@ -183,16 +191,20 @@ int view_compare(const struct view_column *column, const void *a, const void *b)
     return (left < right) - (left > right);
 }
 
+static bool counter_delays_mail(const void *row) {
+    const struct counter_row *counter = row;
+    return counter->held_since != 0;
+}
+
 static int compare_rows(const void *a, const void *b, void *arg) {
     const struct sorting *sorting = arg;
     const char *left = *(const void *const *)a;
     const char *right = *(const void *const *)b;
     int result = view_compare(sorting->column, left, right);
 
-    if (sorting->held_first) {
-        const bool left_delays = ((const struct counter_row *)(const void *)left)->held_since != 0;
-        const bool right_delays =
-            ((const struct counter_row *)(const void *)right)->held_since != 0;
+    if (sorting->delaying_first) {
+        const bool left_delays = counter_delays_mail(left);
+        const bool right_delays = counter_delays_mail(right);
         if (left_delays != right_delays) {
             result = right_delays - left_delays;
         }
@@ -216,7 +228,7 @@ void view_sort(const struct view *view, const void **list, size_t count, size_t 
         .column = &view->column[column],
         .tie_breaker = &view->column[0],
         .reverse = reverse,
-        .held_first = view == view_table_definition(VIEW_COUNTERS) && column == view->sort,
+        .delaying_first = view == view_table_definition(VIEW_COUNTERS) && column == view->sort,
     };
 
     qsort_r(list, count, sizeof *list, compare_rows, &sorting);
@@ -230,7 +242,7 @@ bool view_row_matches_filter(const struct view *view, const void *row, const cha
             continue;
         }
 
-        print_cell(&view->column[i], row, cell, sizeof cell);
+        format_cell(&view->column[i], row, cell, sizeof cell);
         if (strcasestr(cell, text) != NULL) {
             return true;
         }
@@ -240,8 +252,11 @@ bool view_row_matches_filter(const struct view *view, const void *row, const cha
 
 /* ---- the summary ---- */
 
+/* The argument `bad` for a fact that never needs an operator. */
+#define FACT_NORMAL false
+
 __attribute__((format(printf, 4, 5))) static void
-add_summary_field(struct view_facts *facts, bool bad, const char *label, const char *format, ...) {
+add_fact(struct view_facts *facts, bool bad, const char *label, const char *format, ...) {
     struct view_fact *fact = &facts->fact[facts->count++];
     va_list arguments;
 
@@ -257,7 +272,7 @@ add_summary_field(struct view_facts *facts, bool bad, const char *label, const c
 
 /* Add "mta2 0.4s, mta3 silent 12s, mta4 no contact", as far as it fits. This repeats the table of
  * members, because small terminals show only the summary, and programs read it. */
-static void add_peer_summary(struct view_facts *facts, const struct snapshot *snapshot) {
+static void add_peers_fact(struct view_facts *facts, const struct snapshot *snapshot) {
     char text[sizeof facts->fact->text];
     int length = 0;
 
@@ -278,7 +293,7 @@ static void add_peer_summary(struct view_facts *facts, const struct snapshot *sn
     }
 
     if (length > 0) {
-        add_summary_field(facts, false, "peers", "%s", text);
+        add_fact(facts, FACT_NORMAL, "peers", "%s", text);
     }
 }
 
@@ -296,36 +311,36 @@ void view_summary_fields(const struct snapshot *snapshot, struct view_facts *out
     const int64_t since = time(NULL) - (int64_t)stat->age_ms / 1000;
 
     out->count = 0;
-    add_summary_field(out, false, "segment", "%s (%s)", stat->name, stat->path);
-    add_summary_field(out, false, "layout", "%u, rule set %" PRIu64 ", up %s since %s",
-                      stat->layout, stat->rules, text_duration_ms((int64_t)stat->age_ms).text,
-                      text_local_time(since, "%Y-%m-%d %H:%M").text);
+    add_fact(out, FACT_NORMAL, "segment", "%s (%s)", stat->name, stat->path);
+    add_fact(out, FACT_NORMAL, "layout", "%u, rule set %" PRIu64 ", up %s since %s", stat->layout,
+             stat->rules, text_duration_ms((int64_t)stat->age_ms).text,
+             text_local_time(since, "%Y-%m-%d %H:%M").text);
 
-    add_summary_field(out, stat->drained, "node", "%s%s", stat->node[0] != '\0' ? stat->node : "-",
-                      stat->drained ? " (DRAINED: takes no new slots)" : "");
+    add_fact(out, stat->drained, "node", "%s%s", stat->node[0] != '\0' ? stat->node : "-",
+             stat->drained ? " (DRAINED: takes no new slots)" : "");
     if (snapshot->from != NULL) {
-        add_summary_field(out, false, "from", "%s, by its latest report", snapshot->from);
+        add_fact(out, FACT_NORMAL, "from", "%s, by its latest report", snapshot->from);
     }
 
-    add_summary_field(out, stat->clustered && !stat->bridge_alive, "bridge", "%s",
-                      stat->clustered ? segment->bridge : single);
+    add_fact(out, stat->clustered && !stat->bridge_alive, "bridge", "%s",
+             stat->clustered ? segment->bridge : single);
     if (stat->clustered && stat->session) {
-        add_summary_field(out, false, "session", "valid, %s left",
-                          text_duration_ms(stat->session_left_ms).text);
+        add_fact(out, FACT_NORMAL, "session", "valid, %s left",
+                 text_duration_ms(stat->session_left_ms).text);
     } else {
-        add_summary_field(out, stat->clustered, "session", "%s",
-                          stat->clustered ? "none: only the reserve may be used" : single);
+        add_fact(out, stat->clustered, "session", "%s",
+                 stat->clustered ? "none: only the reserve may be used" : single);
     }
-    add_summary_field(out, false, "coordinator", "%s", coordinator_text(stat, single));
-    add_peer_summary(out, snapshot);
+    add_fact(out, FACT_NORMAL, "coordinator", "%s", coordinator_text(stat, single));
+    add_peers_fact(out, snapshot);
 
-    add_summary_field(out, false, "owners",
-                      segment->reaping > 0 ? "%u of %u, %u being reaped" : "%u of %u",
-                      stat->owners_used, stat->owners_max, segment->reaping);
-    add_summary_field(out, false, "slots", "%u of %u", stat->slots_used, stat->slots_max);
-    add_summary_field(out, false, "counters", "%u of %u", stat->counters_used, stat->counters_max);
-    add_summary_field(out, false, "reaped", "%" PRIu64 " owners, %" PRIu64 " slots", stat->reaps,
-                      stat->slots_reaped);
+    add_fact(out, FACT_NORMAL, "owners",
+             segment->reaping > 0 ? "%u of %u, %u being reaped" : "%u of %u", stat->owners_used,
+             stat->owners_max, segment->reaping);
+    add_fact(out, FACT_NORMAL, "slots", "%u of %u", stat->slots_used, stat->slots_max);
+    add_fact(out, FACT_NORMAL, "counters", "%u of %u", stat->counters_used, stat->counters_max);
+    add_fact(out, FACT_NORMAL, "reaped", "%" PRIu64 " owners, %" PRIu64 " slots", stat->reaps,
+             stat->slots_reaped);
 }
 
 void view_format_wait_reason(const json_t *wait, char *out, size_t size) {

@@ -80,10 +80,10 @@ const struct view_column *view_column(enum view_name name, const char *field);
 /** The rows of a view. */
 const void *view_rows(const struct snapshot *snapshot, enum view_name name, size_t *count);
 
-/** Return a number in a row, for all types except texts. */
+/** Return a number in a row, for all types except texts. One above INT64_MAX becomes that. */
 int64_t view_cell_number(const struct view_column *column, const void *row);
 
-/** Return a text in a row, for VIEW_CHARS and VIEW_STRING. */
+/** Return a text in a row, for a column of which view_column_is_text() is true. */
 const char *view_cell_text(const struct view_column *column, const void *row);
 bool view_column_is_text(const struct view_column *column);
 
@@ -103,8 +103,8 @@ struct view_layout {
 };
 
 /**
- * Choose the columns of a table: always the first one, then as many as fit. The first one gets at
- * least a third of the room, and what the others leave.
+ * Choose the columns of a table: always the first one, then as many as fit. The first one gets up
+ * to half of the room, and what the others leave.
  * @param where  VIEW_TEXT or VIEW_LIVE
  * @param list   the rows that are shown
  * @param room   columns of the terminal
