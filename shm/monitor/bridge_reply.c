@@ -1,14 +1,22 @@
 /* SPDX-License-Identifier: MIT */
-/* Add the nodes, waits and events of a bridge's answer to a snapshot. */
+/*
+ * Add a bridge's answer on its admin socket to a snapshot. The answer is a JSON object with the
+ * arrays "nodes", "waits" and "events", any of which can be missing. A second answer is merged into
+ * the first.
+ *
+ * The snapshot owns the answer. Its arrays `node`, `wait` and `event` only point into it, so their
+ * rows can be sorted and filtered without copying them.
+ */
 #include "shm/monitor/bridge_reply.h"
 
 #include <stdlib.h>
 #include <string.h>
 
-/* Replace *rows by a table of the elements of an array in the answer. @return false: no memory */
+/* Replace *rows by a new array of pointers to the elements of the JSON array `key`, and set
+ * *count. The pointers hold no references. Return false if memory runs out. */
 static bool index_json_rows(const json_t *answer, const char *key, json_t ***rows, size_t *count) {
     const json_t *array = json_object_get(answer, key);
-    json_t **table = calloc(json_array_size(array) + 1, sizeof(json_t *));
+    json_t **table = calloc(json_array_size(array) + 1, sizeof(json_t *)); /* never 0 bytes */
 
     free(*rows);
     *rows = table;
@@ -22,6 +30,13 @@ static bool index_json_rows(const json_t *answer, const char *key, json_t ***row
         ++*count;
     }
     return true;
+}
+
+/* @return false: no memory */
+static bool index_answer(struct snapshot *snapshot) {
+    return index_json_rows(snapshot->answer, "nodes", &snapshot->node, &snapshot->nodes) &&
+           index_json_rows(snapshot->answer, "waits", &snapshot->wait, &snapshot->waits) &&
+           index_json_rows(snapshot->answer, "events", &snapshot->event, &snapshot->events);
 }
 
 static int compare_by_name(const void *a, const void *b) {
@@ -48,23 +63,19 @@ static void filter_events(struct snapshot *snapshot, bool keeps_debug) {
     snapshot->events = kept;
 }
 
-bool snapshot_add_bridge_reply(struct snapshot *snapshot, json_t *answer, bool debug) {
+bool snapshot_add_bridge_reply(struct snapshot *snapshot, json_t *answer, bool keeps_debug) {
     if (snapshot->answer == NULL) {
         snapshot->answer = answer;
     } else {
         (void)json_object_update_new(snapshot->answer, answer);
     }
 
-    snapshot->answered =
-        answer != NULL &&
-        index_json_rows(snapshot->answer, "nodes", &snapshot->node, &snapshot->nodes) &&
-        index_json_rows(snapshot->answer, "waits", &snapshot->wait, &snapshot->waits) &&
-        index_json_rows(snapshot->answer, "events", &snapshot->event, &snapshot->events);
+    snapshot->answered = answer != NULL && index_answer(snapshot);
 
     mark_nodes_without_slots(snapshot);
     if (snapshot->answered) {
         qsort(snapshot->node, snapshot->nodes, sizeof(json_t *), compare_by_name);
     }
-    filter_events(snapshot, debug);
+    filter_events(snapshot, keeps_debug);
     return snapshot->answered;
 }

@@ -26,8 +26,8 @@ static inline bool node_is_unreachable(const json_t *node) {
 /**
  * Add the answer to "nodes" or "events": what the nodes hold, what the cluster waits for, and log
  * events.
- * @param answer  the snapshot becomes its owner; NULL: there is none
- * @param debug   also events of the level debug, which are most of them
+ * @param answer       the snapshot becomes its owner; NULL: there is none
+ * @param keeps_debug  also add events of the level debug, which are most of them
  * @return false: there is no answer, or no memory
  */
-bool snapshot_add_bridge_reply(struct snapshot *snapshot, json_t *answer, bool debug);
+bool snapshot_add_bridge_reply(struct snapshot *snapshot, json_t *answer, bool keeps_debug);

@@ -1,5 +1,13 @@
 /* SPDX-License-Identifier: MIT */
-/* Describe as JSON the limits that apply to a receiver, or that a problem is about. */
+/*
+ * Describe limits as JSON for the status page: those that apply to a receiver, and those that a
+ * problem is about. The library's explanations (slotshare_explain()) supply the facts, so a counter
+ * need not exist in the segment.
+ *
+ * A counter's name consists of the names that it counts by, as in "limit:google,address:192.0.2.1".
+ * name_split_counter() takes it apart, which yields a connection whose other limits can be
+ * explained.
+ */
 #include "shm/monitor/receiver_limits.h"
 
 #include <string.h>
@@ -10,6 +18,7 @@
 #include "shm/monitor/bridge_reply.h"
 #include "shm/util/text.h"
 
+/* Return NULL for a missing or empty name, which makes json_pack() omit its "o*" key. */
 static json_t *name_json(const char *name) {
     return name != NULL ? text_json_if_nonempty(name) : NULL;
 }
@@ -28,7 +37,8 @@ static json_t *names_json(const char *limit, struct slotshare_connection names) 
     /* clang-format on */
 }
 
-/* The facts behind the texts `section`, `option` and `source`. */
+/* Return a new object with further facts about a limit: the names of its section, its unit, and
+ * why and until when it differs from the file. */
 static json_t *limit_detail_json(slotshare *handle, const struct slotshare_limit *limit) {
     const struct name_option *option = &name_option[name_find_limit_option(limit->option)];
     struct slotshare_detail detail = {0};
@@ -38,8 +48,9 @@ static json_t *limit_detail_json(slotshare *handle, const struct slotshare_limit
     (void)slotshare_explain_detail(handle, limit->counter, NULL, &detail, sizeof detail);
     (void)snprintf(title, sizeof title, "%s%s", limit->section, option->text);
     describe_why_limit_differs(&detail, NULL, cause);
-    const struct slotshare_connection names = {detail.section.binding, detail.section.domain,
-                                               detail.section.host};
+    const struct slotshare_connection names = {.binding = detail.section.binding,
+                                               .domain = detail.section.domain,
+                                               .host = detail.section.host};
 
     /* clang-format off */
     return json_pack("{s:o, s:o, s:s, s:b, s:s, s:o, s:I, s:o, s:o, s:i}",
@@ -79,61 +90,64 @@ static void add_limit_json(json_t *list, slotshare *handle, const struct slotsha
 
 /* Choose the first limit whose counter names a domain or a host, or else the one that decides. */
 static const struct slotshare_limit *
-choose_most_relevant_limit(const struct slotshare_explanation *all) {
+choose_most_relevant_limit(const struct slotshare_explanation *of_connection) {
     struct name_parts parts;
 
-    for (uint32_t i = 0; i < all->count; i++) {
-        if (all->counter[i].limit < 0 || !name_split_counter(all->counter[i].counter, &parts)) {
+    for (uint32_t i = 0; i < of_connection->count; i++) {
+        if (of_connection->counter[i].limit < 0 ||
+            !name_split_counter(of_connection->counter[i].counter, &parts)) {
             continue;
         }
         if (parts.connection.domain != NULL || parts.connection.host != NULL) {
-            return &all->counter[i];
+            return &of_connection->counter[i];
         }
     }
-    return &all->counter[all->decisive];
+    return &of_connection->counter[of_connection->decisive];
 }
 
 json_t *receiver_limits_json(slotshare *handle, const char *name) {
     struct slotshare_explanation of_counter;
-    struct slotshare_explanation all;
+    struct slotshare_explanation of_connection;
     struct name_parts parts;
     json_t *list = json_array();
 
+    /* A name that is not that of a counter is taken as both a domain and a host. */
     if (!name_split_counter(name, &parts)) {
         parts.connection = (struct slotshare_connection){.domain = name, .host = name};
     }
 
+    /* Find all limits of that connection. An unknown counter of a named limit has none. */
     const bool is_counter = slotshare_explain_counter(handle, name, &of_counter) == SLOTSHARE_OK;
-    if (slotshare_explain(handle, &parts.connection, &all) != SLOTSHARE_OK ||
+    if (slotshare_explain(handle, &parts.connection, &of_connection) != SLOTSHARE_OK ||
         (!is_counter && parts.limit != NULL)) {
-        all.count = 0;
+        of_connection.count = 0;
     }
-    if (!is_counter && all.count == 0) {
+    if (!is_counter && of_connection.count == 0) {
         return list;
     }
 
     const struct slotshare_limit *first =
-        is_counter ? &of_counter.counter[0] : choose_most_relevant_limit(&all);
+        is_counter ? &of_counter.counter[0] : choose_most_relevant_limit(&of_connection);
     add_limit_json(list, handle, first);
 
-    for (uint32_t i = 0; i < all.count; i++) {
-        const char *counter = all.counter[i].counter;
+    for (uint32_t i = 0; i < of_connection.count; i++) {
+        const char *counter = of_connection.counter[i].counter;
         /* Only a connection without a domain counts as "global". */
-        if (all.counter[i].limit >= 0 && strcmp(counter, first->counter) != 0 &&
+        if (of_connection.counter[i].limit >= 0 && strcmp(counter, first->counter) != 0 &&
             strcmp(counter, "global") != 0) {
-            add_limit_json(list, handle, &all.counter[i]);
+            add_limit_json(list, handle, &of_connection.counter[i]);
         }
     }
     return list;
 }
 
-json_t *problem_limits_json(slotshare *handle, const json_t *problem) {
+json_t *problem_limits_json(slotshare *handle, const json_t *problems) {
     struct slotshare_explanation found;
     json_t *list = json_array();
     size_t i;
     json_t *entry;
 
-    json_array_foreach(problem, i, entry) {
+    json_array_foreach(problems, i, entry) {
         if (slotshare_explain_counter(handle, field_text(entry, "about"), &found) == SLOTSHARE_OK) {
             add_limit_json(list, handle, &found.counter[0]);
         }

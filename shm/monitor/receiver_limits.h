@@ -21,8 +21,8 @@
 json_t *receiver_limits_json(slotshare *handle, const char *name);
 
 /** List the counters that a list from problems_json() is about. */
-json_t *problem_limits_json(slotshare *handle, const json_t *problem);
+json_t *problem_limits_json(slotshare *handle, const json_t *problems);
 
-/** The table of mail names a limit without its source address.
- * @return its first counter for an address of this host; else the name */
+/** Find a counter for a row of the table of mail, whose name lacks the source address.
+ * @return the snapshot's first counter that is `name` with an address; if there is none, `name` */
 const char *counter_of_mail_row(const struct snapshot *snapshot, const char *name);

@@ -1,6 +1,15 @@
 /* SPDX-License-Identifier: MIT */
-/* Copy a segment's counters, slots, processes and members into a snapshot, and derive rates and
- * waiting mail by comparing each reading with the one before. */
+/*
+ * Read a segment into a snapshot. One call of snapshot_read() is a *reading*. The functions of
+ * <slotshare/stat.h> call a visitor for each counter, owner, slot and member, which copies it into
+ * a row. Afterwards the rows are related to each other by their indexes.
+ *
+ * The segment has only totals, and does not know the mail server's queue. So the reader keeps the
+ * totals of each counter (struct counter_totals), and the next reading derives two things from the
+ * difference: rates per second, and whether the counter *delays mail*. It does so while a process
+ * waits for one of its slots, and for a while after mail was deferred, if the counter is still
+ * full.
+ */
 #include "shm/monitor/snapshot.h"
 
 #include <errno.h>
@@ -24,16 +33,20 @@ enum {
     LISTED_S = 5,    /* if the mail server reports that nothing is queued for it */
 
     GAP_S = 60, /* a shorter interruption of a delay does not reset the time since when it lasts */
-    RETRIES_MAX = 100, /* one reading looks up the next free time of at most so many rate limits */
+    RETRY_LOOKUPS_MAX =
+        100, /* one reading looks up the next free time of at most so many rate limits */
 };
+
+/* The results of a visitor of <slotshare/stat.h>. */
+enum { VISIT_NEXT = 0, VISIT_STOP = 1 };
 
 /* The state of one snapshot_read(), which its visitors share. */
 struct reading {
-    struct segment_reader *source;
+    struct segment_reader *reader;
     const struct snapshot_choice *choice;
     struct snapshot *out;
-    uint64_t elapsed_ms; /* since the last reading; 0: this is the first one */
-    unsigned retry_lookups;
+    uint64_t elapsed_ms;    /* since the last reading; 0: this is the first one */
+    unsigned retry_lookups; /* the calls of find_retry_time() so far */
     bool no_memory;
 };
 
@@ -104,6 +117,8 @@ static uint32_t refusal_lifetime(const struct slotshare_segment_stat *segment,
     return can_ask && is_idle ? MOVING_S : REFUSED_S;
 }
 
+/* Return whether mail that was deferred `age_s` seconds ago is taken to wait for this counter
+ * still. */
 static bool deferred_mail_still_waits(const struct snapshot *snapshot,
                                       const struct slotshare_counter_stat *stat, uint32_t age_s) {
     if (!is_full(stat) || age_s > refusal_lifetime(&snapshot->segment.stat, stat)) {
@@ -112,29 +127,35 @@ static bool deferred_mail_still_waits(const struct snapshot *snapshot,
     return age_s <= LISTED_S || !mail_reports_show_no_backlog(&snapshot->reports, stat->name);
 }
 
+/* Set row->retry_ms to the time until a rate limit admits again. It stays 0 if the library knows
+ * no such time, or if this reading has used up its lookups. */
 static void find_retry_time(struct reading *reading, const char *counter, struct counter_row *row) {
-    if (reading->retry_lookups++ >= RETRIES_MAX) {
+    const unsigned earlier_lookups = reading->retry_lookups;
+    reading->retry_lookups++;
+    if (earlier_lookups >= RETRY_LOOKUPS_MAX) {
         return;
     }
 
     struct slotshare_explanation why;
-    const int result = slotshare_explain_counter(reading->source->handle, counter, &why);
+    const int result = slotshare_explain_counter(reading->reader->handle, counter, &why);
     if (result == SLOTSHARE_OK && why.counter[0].retry_ms < INT64_MAX / 2) {
         row->retry_ms = (int64_t)why.counter[0].retry_ms;
     }
 }
 
-/* Find whether a counter delays mail. One reading shows only processes that wait, and rate
- * limits that are exhausted. */
-static void detect_waiting_mail(struct reading *reading, const struct slotshare_counter_stat *stat,
-                                bool deferred, struct counter_totals *totals,
-                                struct counter_row *row) {
+/* Decide whether a counter delays mail, update the times in `totals`, and set `held_since` and
+ * `retry_ms` of its row. `was_deferred` says whether mail was deferred since the last reading.
+ * The first reading cannot know that, and guesses. */
+static void track_waiting_mail(struct reading *reading, const struct slotshare_counter_stat *stat,
+                               bool was_deferred, struct counter_totals *totals,
+                               struct counter_row *row) {
     if (stat->observed || (stat->waiting == 0 && stat->refusals == 0)) {
         totals->held_since = 0;
         return;
     }
 
     const uint32_t now = (uint32_t)time(NULL);
+    bool deferred = was_deferred;
     if (reading->elapsed_ms == 0) {
         deferred = exhausted_rate_defers_mail(reading->out, stat);
     }
@@ -162,25 +183,27 @@ static void detect_waiting_mail(struct reading *reading, const struct slotshare_
     }
 }
 
-/* Compute the rates, and store the totals.
- * @return true: the last reading had this counter, too, and slots were requested since */
-static bool compute_rates(struct reading *reading, const struct slotshare_counter_stat *stat,
-                          struct counter_row *row) {
+/* Set the row's rates and what it says about waiting mail, and store the counter's totals for
+ * the next reading. Return true if the last reading had this counter, too, and slots were
+ * requested since. */
+static bool compare_with_last_reading(struct reading *reading,
+                                      const struct slotshare_counter_stat *stat,
+                                      struct counter_row *row) {
     row->would_refuse_rate = SNAPSHOT_UNKNOWN;
     row->refusals_rate = SNAPSHOT_UNKNOWN;
     row->takes_rate = SNAPSHOT_UNKNOWN;
-    if (stat->index >= reading->source->totals_count) {
+    if (stat->index >= reading->reader->totals_count) {
         return false;
     }
 
     /* Another counter may have had this index at the last reading. */
-    const uint64_t name = hash_name(stat->name, strnlen(stat->name, sizeof stat->name));
-    const bool known = reading->source->before[stat->index].name == name;
+    const uint64_t name_hash = hash_name(stat->name, strnlen(stat->name, sizeof stat->name));
+    const bool known = reading->reader->before[stat->index].name_hash == name_hash;
     const struct counter_totals before =
-        known ? reading->source->before[stat->index] : (struct counter_totals){0};
+        known ? reading->reader->before[stat->index] : (struct counter_totals){0};
 
     struct counter_totals now = before;
-    now.name = name;
+    now.name_hash = name_hash;
     now.takes = stat->takes;
     now.refusals = stat->refusals;
     now.would_refuse = stat->would_refuse;
@@ -192,8 +215,8 @@ static bool compute_rates(struct reading *reading, const struct slotshare_counte
         events_per_second(now.would_refuse, before.would_refuse, reading->elapsed_ms);
 
     const bool deferred = mail_was_deferred_since_last_read(&before, &now);
-    detect_waiting_mail(reading, stat, deferred, &now, row);
-    reading->source->before[stat->index] = now;
+    track_waiting_mail(reading, stat, deferred, &now, row);
+    reading->reader->before[stat->index] = now;
 
     if (!known || reading->elapsed_ms == 0) {
         return false;
@@ -224,19 +247,23 @@ static void keep_most_used_counters(struct snapshot *out, size_t max_counters) {
     }
 }
 
+/* Compare a counter with the last reading, and add a row for it if the caller has chosen it. */
 static int visit_counter(const struct slotshare_counter_stat *stat,
                          const struct slotshare_detail *detail, void *arg) {
     struct reading *reading = arg;
     struct snapshot *out = reading->out;
-    struct counter_row compared = {0};
+    struct counter_row compared = {0}; /* the fields that depend on the last reading */
     const struct snapshot_choice *choice = reading->choice;
-    bool is_of_interest = compute_rates(reading, stat, &compared) || stat->in_use > 0 ||
+
+    /* A counter is idle unless its slots were requested since the last reading, or are used or
+     * awaited now. */
+    bool is_of_interest = compare_with_last_reading(reading, stat, &compared) || stat->in_use > 0 ||
                           stat->waiting > 0 || stat->cluster_in_use > 0;
 
     /* These steps need every counter, also those that get no row. */
     out->has_taken_slots |= stat->takes > 0;
     if (stat->refusals > 0 && stat->in_use < stat->limit && stat->seconds != 0) {
-        snapshot_flag_quota_without_bridge(out, reading->source->handle, stat->name, stat->seconds);
+        snapshot_flag_quota_without_bridge(out, reading->reader->handle, stat->name, stat->seconds);
     }
     if (choice->visit != NULL) {
         choice->visit(stat, choice->arg);
@@ -244,7 +271,7 @@ static int visit_counter(const struct slotshare_counter_stat *stat,
 
     /* Skip the counters that the caller has not chosen. */
     if (choice->anonymous && counter_is_of_sender(stat->name)) {
-        return 0;
+        return VISIT_NEXT;
     }
     compared.overridden =
         detail->cause == SLOTSHARE_CAUSE_REPLY || detail->cause == SLOTSHARE_CAUSE_OVERRIDE;
@@ -252,10 +279,12 @@ static int visit_counter(const struct slotshare_counter_stat *stat,
         is_of_interest = compared.held_since != 0 || compared.overridden ||
                          snapshot_shows_unreported_flood(out, stat);
     }
+
+    /* If one counter is chosen, skip all others. Otherwise skip the idle ones, and count them. */
     if (choice->counter != NULL ? strcmp(choice->counter, stat->name) != 0
                                 : !is_of_interest && !choice->idle) {
         out->idle += choice->counter == NULL;
-        return 0;
+        return VISIT_NEXT;
     }
 
     /* Drop rows on the way, so that a million counters need little memory. */
@@ -266,7 +295,7 @@ static int visit_counter(const struct slotshare_counter_stat *stat,
     struct counter_row *row =
         add_row(reading, &out->counter, &out->counters, &out->counters_capacity, sizeof *row);
     if (row == NULL) {
-        return 1;
+        return VISIT_STOP;
     }
     *row = compared;
     row->index = stat->index;
@@ -281,8 +310,8 @@ static int visit_counter(const struct slotshare_counter_stat *stat,
 
     row->scope = slotshare_scope_name(stat->scope);
     row->window_ms = stat->seconds != 0 ? (int64_t)stat->seconds * 1000 : -1;
-    row->enforced = stat->observed ? "no" : stat->limit == SLOTSHARE_UNLIMITED ? "" : "yes";
-    return 0;
+    row->enforced = stat->observed ? "no" : (stat->limit == SLOTSHARE_UNLIMITED ? "" : "yes");
+    return VISIT_NEXT;
 }
 
 static const char *owner_state(const struct slotshare_owner_stat *stat) {
@@ -299,7 +328,7 @@ static int visit_owner(const struct slotshare_owner_stat *stat, void *arg) {
         add_row(reading, &out->owner, &out->owners, &out->owners_capacity, sizeof *row);
 
     if (row == NULL) {
-        return 1;
+        return VISIT_STOP;
     }
 
     *row = (struct owner_row){
@@ -310,7 +339,7 @@ static int visit_owner(const struct slotshare_owner_stat *stat, void *arg) {
         .state = owner_state(stat),
         .oldest_ms = -1,
     };
-    return 0;
+    return VISIT_NEXT;
 }
 
 static int visit_slot(const struct slotshare_slot_stat *stat, void *arg) {
@@ -320,11 +349,11 @@ static int visit_slot(const struct slotshare_slot_stat *stat, void *arg) {
         add_row(reading, &out->slot, &out->slots, &out->slots_capacity, sizeof *row);
 
     if (row == NULL) {
-        return 1;
+        return VISIT_STOP;
     }
 
     row->stat = *stat;
-    return 0;
+    return VISIT_NEXT;
 }
 
 static const char *member_role(const struct slotshare_member_stat *stat) {
@@ -351,23 +380,23 @@ static int visit_member(const struct slotshare_member_stat *stat, void *arg) {
         add_row(reading, &out->member, &out->members, &out->members_capacity, sizeof *row);
 
     if (row == NULL) {
-        return 1;
+        return VISIT_STOP;
     }
 
     row->stat = *stat;
     row->role = member_role(stat);
     row->state = member_state(stat);
-    return 0;
+    return VISIT_NEXT;
 }
 
 static int visit_blocking_receiver(const struct slotshare_blocked_stat *stat, void *arg) {
     struct snapshot *out = arg;
 
     if (out->blocked_count == SNAPSHOT_BLOCKED) {
-        return 1;
+        return VISIT_STOP;
     }
     out->blocked[out->blocked_count++] = *stat;
-    return 0;
+    return VISIT_NEXT;
 }
 
 static int visit_pace(const struct slotshare_pace_stat *stat, void *arg) {
@@ -377,7 +406,7 @@ static int visit_pace(const struct slotshare_pace_stat *stat, void *arg) {
         out->pace[out->paces] = *stat;
     }
     out->paces++;
-    return 0;
+    return VISIT_NEXT;
 }
 
 /* ---- relations between rows, which are in the order of their indexes ---- */
@@ -419,8 +448,8 @@ static void merge_threads_into_processes(struct snapshot *out) {
 }
 
 /* Keep the slots of counters that are shown, and add up those of each counter and process.
- * @param all  keep all slots */
-static void read_slots(struct snapshot *out, bool all) {
+ * @param keeps_all  keep all slots */
+static void filter_and_count_slots(struct snapshot *out, bool keeps_all) {
     size_t kept = 0;
 
     for (size_t i = 0; i < out->slots; i++) {
@@ -438,7 +467,7 @@ static void read_slots(struct snapshot *out, bool all) {
             }
             owner->oldest_ms = MAX((int64_t)stat->age_ms, owner->oldest_ms);
         }
-        if (all || counter != NULL) {
+        if (keeps_all || counter != NULL) {
             out->slot[kept++] = out->slot[i];
         }
     }
@@ -455,8 +484,8 @@ static bool holds_or_wants_shown_counter(const struct snapshot *snapshot,
 
 /* Keep one row for each process, and count the dead ones that still hold slots. A dead process
  * without slots is left out, because its record is reclaimed only when it is needed.
- * @param all  also those that neither hold nor want a slot of a counter that is shown */
-static void filter_process_rows(struct snapshot *out, bool all) {
+ * @param keeps_all  also those that neither hold nor want a slot of a counter that is shown */
+static void filter_process_rows(struct snapshot *out, bool keeps_all) {
     size_t kept = 0;
 
     out->segment.reaping = 0;
@@ -470,7 +499,7 @@ static void filter_process_rows(struct snapshot *out, bool all) {
         if (!row->stat.alive) {
             out->segment.reaping++;
         }
-        if (all || holds_or_wants_shown_counter(out, row)) {
+        if (keeps_all || holds_or_wants_shown_counter(out, row)) {
             out->owner[kept++] = *row;
         }
     }
@@ -502,66 +531,66 @@ static void resolve_names_in_rows(struct snapshot *out) {
 
 /* ---- the reader ---- */
 
-static int set_read_error(struct segment_reader *source, const char *what) {
-    snprintf(source->error, sizeof source->error, "%s: %s", what, strerror(errno));
+static int fail_with_errno(struct segment_reader *reader, const char *what) {
+    snprintf(reader->error, sizeof reader->error, "%s: %s", what, strerror(errno));
     return SLOTSHARE_ESYSTEM;
 }
 
 /* Make room for the totals of all counters in the table. */
-static int resize_previous_totals(struct segment_reader *source, uint32_t counters) {
-    if (source->totals_count != counters) {
-        free(source->before);
-        source->before = calloc(counters + 1, sizeof *source->before);
-        source->totals_count = source->before != NULL ? counters : 0;
-        source->totals_read_at_ms = 0;
+static int resize_previous_totals(struct segment_reader *reader, uint32_t counters) {
+    if (reader->totals_count != counters) {
+        free(reader->before);
+        reader->before = calloc(counters + 1, sizeof *reader->before);
+        reader->totals_count = reader->before != NULL ? counters : 0;
+        reader->totals_read_at_ms = 0;
     }
 
-    if (source->before == NULL) {
-        return set_read_error(source, "cannot copy the counters' totals");
+    if (reader->before == NULL) {
+        return fail_with_errno(reader, "cannot copy the counters' totals");
     }
     return SLOTSHARE_OK;
 }
 
-static int open_handle(struct segment_reader *source) {
+static int open_handle(struct segment_reader *reader) {
     struct slotshare_options options = SLOTSHARE_OPTIONS_INIT;
 
-    options.directory = source->directory;
+    options.directory = reader->directory;
     options.read_only = 1;
-    options.error = source->error;
-    options.error_size = sizeof source->error;
-    return slotshare_open(&source->handle, source->name, &options);
+    options.error = reader->error;
+    options.error_size = sizeof reader->error;
+    return slotshare_open(&reader->handle, reader->name, &options);
 }
 
-void segment_reader_close(struct segment_reader *source) {
-    slotshare_close(source->handle);
-    free(source->before);
-    memset(source, 0, sizeof *source);
+void segment_reader_close(struct segment_reader *reader) {
+    slotshare_close(reader->handle);
+    free(reader->before);
+    memset(reader, 0, sizeof *reader);
 }
 
-int segment_reader_stat(struct segment_reader *source, struct slotshare_segment_stat *out) {
+int segment_reader_stat(struct segment_reader *reader, struct slotshare_segment_stat *out) {
     int result = SLOTSHARE_EGONE;
 
-    source->error[0] = '\0';
-    if (source->handle != NULL) {
-        result = slotshare_stat_segment(source->handle, out);
+    reader->error[0] = '\0';
+    if (reader->handle != NULL) {
+        result = slotshare_stat_segment(reader->handle, out);
     }
 
     if (result == SLOTSHARE_EGONE) {
-        slotshare_close(source->handle);
-        source->handle = NULL;
-        result = open_handle(source);
+        slotshare_close(reader->handle);
+        reader->handle = NULL;
+        result = open_handle(reader);
         if (result == SLOTSHARE_OK) {
-            result = slotshare_stat_segment(source->handle, out);
+            result = slotshare_stat_segment(reader->handle, out);
         }
     }
 
-    if (result != SLOTSHARE_OK && source->error[0] == '\0') {
-        snprintf(source->error, sizeof source->error, "%s", slotshare_strerror(result));
+    if (result != SLOTSHARE_OK && reader->error[0] == '\0') {
+        snprintf(reader->error, sizeof reader->error, "%s", slotshare_strerror(result));
     }
     return result;
 }
 
-/* Remove all rows. */
+/* Remove all rows, and all else that belongs to one reading. The arrays keep their memory. */
 static void clear_rows(struct snapshot *out) {
     out->counters = out->owners = out->slots = out->members = out->idle = out->left_out = 0;
     out->nodes = out->events = out->waits = out->blocked_count = out->paces = 0;
@@ -576,78 +605,82 @@ static void clear_rows(struct snapshot *out) {
     out->unserved_quota[0] = '\0';
 }
 
-int snapshot_read(struct segment_reader *source, const struct snapshot_choice *choice,
+int snapshot_read(struct segment_reader *reader, const struct snapshot_choice *choice,
                   struct snapshot *out) {
-    struct reading reading = {.source = source, .choice = choice, .out = out};
+    struct reading reading = {.reader = reader, .choice = choice, .out = out};
     struct slotshare_segment_stat stat;
-    int result = segment_reader_stat(source, &stat);
+    int result = segment_reader_stat(reader, &stat);
 
-    out->name = source->name;
-    out->directory = source->directory;
+    out->name = reader->name;
+    out->directory = reader->directory;
     if (result == SLOTSHARE_OK) {
-        result = resize_previous_totals(source, stat.counters_max);
+        result = resize_previous_totals(reader, stat.counters_max);
     }
     if (result != SLOTSHARE_OK) {
         return result;
     }
 
     /* Rates need the time since the last reading of the same segment. */
-    source->replaced = source->incarnation != 0 && source->incarnation != stat.incarnation;
-    source->incarnation = stat.incarnation;
+    reader->replaced = reader->incarnation != 0 && reader->incarnation != stat.incarnation;
+    reader->incarnation = stat.incarnation;
     const uint64_t now = (uint64_t)clock_ms();
-    if (!source->replaced && source->totals_read_at_ms != 0 && now > source->totals_read_at_ms) {
-        reading.elapsed_ms = now - source->totals_read_at_ms;
+    if (!reader->replaced && reader->totals_read_at_ms != 0 && now > reader->totals_read_at_ms) {
+        reading.elapsed_ms = now - reader->totals_read_at_ms;
     }
-    source->totals_read_at_ms = now;
+    reader->totals_read_at_ms = now;
 
     clear_rows(out);
-    out->handle = source->handle;
+    out->handle = reader->handle;
     out->anonymous = choice->anonymous;
     out->segment.stat = stat;
-    out->segment.bridge = !stat.clustered ? "none" : stat.bridge_alive ? "alive" : "dead";
+    out->segment.bridge = !stat.clustered ? "none" : (stat.bridge_alive ? "alive" : "dead");
     out->segment.incarnation = text_hex(stat.incarnation);
 
     /* Keep this host's own table of mail only while nothing in it can have changed. */
-    if (mail_reports_refresh(&out->reports, stat.path) || stat.clustered || source->replaced) {
+    if (mail_reports_refresh(&out->reports, stat.path) || stat.clustered || reader->replaced) {
         json_decref(out->own_mail);
         out->own_mail = NULL;
     }
 
     /* Read slots and owners first, so that the counters of these slots are found, too. */
     const bool is_whole = choice->most == 0;
-    int slots = is_whole ? slotshare_stat_slots(source->handle, visit_slot, &reading) : 0;
-    int owners = is_whole ? slotshare_stat_owners(source->handle, visit_owner, &reading) : 0;
-    int counters = slotshare_stat_details(source->handle, visit_counter, &reading);
-    int members = slotshare_stat_members(source->handle, visit_member, &reading);
+    int slots_result =
+        is_whole ? slotshare_stat_slots(reader->handle, visit_slot, &reading) : SLOTSHARE_OK;
+    int owners_result =
+        is_whole ? slotshare_stat_owners(reader->handle, visit_owner, &reading) : SLOTSHARE_OK;
+    int counters_result = slotshare_stat_details(reader->handle, visit_counter, &reading);
+    int members_result = slotshare_stat_members(reader->handle, visit_member, &reading);
 
-    /* What concerns the whole host. */
-    (void)slotshare_stat_blocked(source->handle, visit_blocking_receiver, out);
-    (void)slotshare_stat_paces(source->handle, visit_pace, out);
+    /* Read what concerns the whole host, including the files beside the segment. */
+    (void)slotshare_stat_blocked(reader->handle, visit_blocking_receiver, out);
+    (void)slotshare_stat_paces(reader->handle, visit_pace, out);
     for (int i = 0; i < SNAPSHOT_TABLES; i++) {
-        (void)slotshare_stat_table(source->handle, (enum slotshare_table)i, &out->table[i].used,
+        (void)slotshare_stat_table(reader->handle, (enum slotshare_table)i, &out->table[i].used,
                                    &out->table[i].max);
     }
-    out->apart = slotshare_trouble(source->handle, out->problem, sizeof out->problem) == EXDEV;
+    out->is_segment_unshared =
+        slotshare_trouble(reader->handle, out->problem, sizeof out->problem) == EXDEV;
     status_file_refresh(stat.path, &out->status_file, &out->status_hash);
     gate_report_read(stat.path, &out->gate);
 
-    out->only = choice->counter;
-    out->damaged = slots != SLOTSHARE_OK || owners != SLOTSHARE_OK || counters != SLOTSHARE_OK ||
-                   members != SLOTSHARE_OK;
+    out->chosen_counter = choice->counter;
+    out->damaged = slots_result != SLOTSHARE_OK || owners_result != SLOTSHARE_OK ||
+                   counters_result != SLOTSHARE_OK || members_result != SLOTSHARE_OK;
 
+    /* Relate the rows to each other. */
     if (is_whole) {
         merge_threads_into_processes(out);
-        read_slots(out, choice->counter == NULL);
-        filter_process_rows(out, choice->counter == NULL);
+        filter_and_count_slots(out, /* keeps_all = */ choice->counter == NULL);
+        filter_process_rows(out, /* keeps_all = */ choice->counter == NULL);
         resolve_names_in_rows(out);
     } else {
         keep_most_used_counters(out, choice->most);
     }
-    snapshot_read_mail_queue_table(out, source->handle);
+    snapshot_read_mail_queue_table(out, reader->handle);
 
     if (reading.no_memory) {
         errno = ENOMEM;
-        return set_read_error(source, "cannot copy the contents of the segment");
+        return fail_with_errno(reader, "cannot copy the contents of the segment");
     }
     return SLOTSHARE_OK;
 }

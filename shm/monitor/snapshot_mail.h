@@ -3,10 +3,12 @@
 /** The part of snapshot_read() that is about mail. */
 #include "shm/monitor/snapshot.h"
 
-/** Set `mail`. Call it when the rest of the snapshot is read. */
+/** Set `mail`, `closes_all` and, from the reports, `unserved_quota`. Call it when the rest of the
+ * snapshot is read. */
 void snapshot_read_mail_queue_table(struct snapshot *snapshot, slotshare *handle);
 
-/** Set `unserved_quota` if this counter of a rate limit is one. */
+/** Store the name of a rate limit's counter in `unserved_quota`, if it is a quota that admits no
+ * mail because this single host runs no bridge. The first such counter stays. */
 void snapshot_flag_quota_without_bridge(struct snapshot *snapshot, slotshare *handle,
                                         const char *counter, int64_t window_s);
 

@@ -1,5 +1,13 @@
 /* SPDX-License-Identifier: MIT */
-/* Publish and read the bridge's status file. */
+/*
+ * Publish and read the bridge's status file.
+ *
+ * The bridge writes each version to NAME.bulletin.new, locks it with flock(), and renames it to
+ * NAME.bulletin, so a reader never sees half a text. Only then does it close the old version, which
+ * releases that lock. A reader that cannot get a shared lock therefore knows that a bridge runs. A
+ * reader that gets one has found either the file of a dead bridge, or a version that was just
+ * replaced.
+ */
 #include "shm/monitor/status_file.h"
 
 #include <fcntl.h>
@@ -16,7 +24,10 @@
 #include "shm/monitor/mail/limits.h"
 #include "shm/util/text.h"
 
-enum { BYTES_MAX = 1024 * 1024, READ_TRIES = 3 };
+enum {
+    BYTES_MAX = 1024 * 1024, /* a larger file is ignored */
+    READ_TRIES = 3,          /* how often a reader opens a file that is replaced meanwhile */
+};
 
 /* The lock comes first, because readers ignore a file without one. */
 static bool lock_and_write(int fd, const char *text) {
@@ -42,7 +53,7 @@ int status_file_publish(const char *segment, const json_t *status_file, int *fd)
     const bool is_published =
         new_fd >= 0 && lock_and_write(new_fd, text) && rename(new_path, path) == 0;
     free(text);
-    if (!is_published) {
+    if (!is_published) { /* leave no outdated version behind */
         (void)unlink(new_path);
         (void)unlink(path);
     }
@@ -54,7 +65,8 @@ int status_file_publish(const char *segment, const json_t *status_file, int *fd)
     return is_published || status_file == NULL ? 0 : -1;
 }
 
-/* @return a new string; NULL: no bridge runs */
+/* Return the file's text, which the caller frees. Return NULL if no bridge runs, or if the file
+ * cannot be read. */
 static char *read_text(const char *segment) {
     char path[PATH_MAX];
     char *text = NULL;
@@ -62,9 +74,13 @@ static char *read_text(const char *segment) {
 
     path_beside_segment(segment, "bulletin", path);
 
-    /* A file without a link was replaced just now, and has lost its lock for that reason. Try its
-     * successor. */
-    for (int tries = 0; tries < READ_TRIES && text == NULL && file.st_nlink == 0; tries++) {
+    for (int tries = 0; tries < READ_TRIES; tries++) {
+        /* A file without a link was replaced just now, and has lost its lock for that reason. Only
+         * then try again, with its successor. Before the first try, `file` is zeroed. */
+        if (text != NULL || file.st_nlink != 0) {
+            break;
+        }
+
         const int fd = open(path, O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC);
         if (fd < 0) {
             break;

@@ -1,5 +1,12 @@
 /* SPDX-License-Identifier: MIT */
-/* Build the command lines that status output suggests, quoted for a shell. */
+/*
+ * Build the command lines that status output suggests, such as
+ *
+ *     slotshare override set 0 --for 1d --sender 'a b' --name other
+ *
+ * Operators paste them into a shell, and names can come from outside, so each value is quoted if
+ * necessary.
+ */
 #include "shm/monitor/suggested_command.h"
 
 #include <stdlib.h>
@@ -59,6 +66,7 @@ bool host_has_systemd(void) {
 }
 
 void suggested_command_format(char *out, size_t size, const char *words, const char *operand) {
+    /* The stream does not get the last byte, so a text that is cut still has a terminator. */
     memset(out, 0, size);
 
     FILE *text = fmemopen(out, size - 1, "w");

@@ -16,10 +16,10 @@ void suggested_command_write_option(FILE *out, const char *option, const char *v
 /** Write the options of `slotshare override` for these names. The binding can be an identity. */
 void suggested_command_write_section(FILE *out, const struct slotshare_section *names);
 
-/** Write these options, unless they are NULL or the defaults. */
+/** Write --name and --directory, unless their values are NULL or the defaults. */
 void suggested_command_write_segment(FILE *out, const char *name, const char *directory);
 
-/** Return whether a command line runs a program that has those options. */
+/** Return whether a command line runs a program that accepts --name and --directory. */
 bool suggested_command_takes_segment(const char *command);
 
 /** Return whether `systemctl` is the way to start a service on this host. */

@@ -1,7 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Say which mail a problem concerns (list.h). That follows from its kind and `about`, which bridges
- * of all versions send. A kind that is not listed concerns all mail, so a new one is never hidden.
+ * Say which mail a problem concerns (enum problem_mail in list.h). That follows from two fields of
+ * the problem, which bridges of all versions send: its `kind`, and `about`, which names the
+ * counter, receiver or other thing that has the problem. A kind that is not listed concerns all
+ * mail, so a new one is never hidden.
  */
 #include <string.h>
 
@@ -11,7 +13,7 @@
 /* The first row that matches decides, so the rows for one `about` precede the general one. */
 static const struct {
     const char *kind;
-    const char *about; /* NULL: any */
+    const char *about; /* NULL: any; "": only a problem that names nothing */
     enum problem_mail mail;
 } kinds[] = {
     {PROBLEM_WAITS, NULL, PROBLEM_MAIL_OF_LIMIT},

@@ -1,5 +1,13 @@
 /* SPDX-License-Identifier: MIT */
-/* Report a jump of the clock while it affects limits that depend on the time. */
+/*
+ * Report a jump of the clock while it affects limits that depend on the time.
+ *
+ * The options `hours` and `warm_up` make a limit depend on the time of day and on the date. After
+ * the system clock has jumped, they keep following their earlier time (conf/time/wall_clock.h),
+ * which is called `limits_time` here. `ahead_s` is how far the clock is ahead of that time, and is
+ * negative if it is behind. The problem is a warning only while the two times would give different
+ * limits.
+ */
 #include "shm/monitor/health/clock_jump.h"
 
 #include <inttypes.h>
@@ -12,29 +20,33 @@
 #include "include/private/clock_jump.h"
 #include "shm/util/text.h"
 
+enum { MINUTE_S = 60 };
+
 static uint32_t day_of(int64_t seconds) {
     return (uint32_t)(seconds / WALL_DAY_S);
 }
 
 static uint32_t minute_of(int64_t seconds) {
-    return (uint32_t)(seconds / 60);
+    return (uint32_t)(seconds / MINUTE_S);
 }
 
 void problem_add_clock_jump(struct problem_list *out, const struct conf *conf, int64_t ahead_s,
                             const struct problem_facts *remedy) {
     const int64_t clock = time(NULL);
     const int64_t limits_time = clock - ahead_s;
-    const bool warms_up =
-        conf_warm_up_differs_between(conf, day_of(MIN(clock, limits_time)), UINT32_MAX);
+
+    /* A warm-up that has ended by both times cannot be affected. */
+    const bool warms_up = conf_warm_up_differs_between(conf, day_of(MIN(clock, limits_time)),
+                                                       /* any later day */ UINT32_MAX);
     if (!warms_up && !hours_any_limit_has_schedule(conf)) {
         return;
     }
 
-    /* The two times are rounded separately, so their seconds would flicker. */
-    const int64_t minutes = (imaxabs(ahead_s) + 30) / 60;
+    /* The two times are rounded separately, so their seconds would flicker. Show minutes. */
+    const int64_t minutes = (imaxabs(ahead_s) + MINUTE_S / 2) / MINUTE_S;
     char cost[PROBLEM_PART_MAX];
     (void)snprintf(cost, sizeof cost, "hours and warm_up follow a time that is %s %s",
-                   text_duration_seconds(60 * minutes).text,
+                   text_duration_seconds(MINUTE_S * minutes).text,
                    ahead_s > 0 ? "behind it" : "ahead of it");
 
     const bool matters =

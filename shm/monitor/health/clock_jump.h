@@ -6,7 +6,7 @@
 #include "shm/monitor/health/list.h"
 
 /** Add nothing unless a limit depends on the time. Warn only while the clock would change one.
- * @param ahead_s  of the clock
+ * @param ahead_s  how far the clock is ahead of the time that the limits follow
  * @param remedy   only its advice and command are used */
 void problem_add_clock_jump(struct problem_list *out, const struct conf *conf, int64_t ahead_s,
                             const struct problem_facts *remedy);

@@ -2,6 +2,15 @@
 /*
  * The health checks that need only a snapshot of this host's segment, such as for full limits, full
  * tables and connections without a slot. Each adds its findings to the list of problems (list.h).
+ *
+ * The bridge calls problems_detect_in_segment() for its own node, and publishes the problems of the
+ * whole cluster in its status file. Commands call problems_detect(), which starts from that file,
+ * and checks the segment itself where the file is missing or not enough. So a problem can be added
+ * twice; the list merges the two entries.
+ *
+ * In struct problem_facts, `.node = ""` marks a problem of the whole cluster, and no `.node` one of
+ * this node. `cost` is what follows from the problem. `advice` is printed before `command`, so it
+ * is often only the start of a sentence, as in "why: slotshare explain NAME".
  */
 #include <inttypes.h>
 #include <stdio.h>
@@ -21,8 +30,10 @@
 enum {
     FULL_PERCENT = 90, /* a table counts as nearly full from here on */
     DAY_S = 86400,
+    PROCESSES_TEXT_BYTES = 400, /* for a list of processes within the `cost` of a problem */
 };
 
+/* Return the time so many milliseconds ago, in seconds since 1970. */
 static int64_t wall_time_ms_ago(int64_t ms) {
     return time(NULL) - ms / 1000;
 }
@@ -46,7 +57,7 @@ int problem_compare_counters_by_urgency(const void *one, const void *other) {
 }
 
 void problem_write_slots_of_down_nodes(const json_t *status_file, int unused, int reserve,
-                                       unsigned seconds, char *out, size_t size) {
+                                       unsigned window_s, char *out, size_t size) {
     const char *first_name = "";
     int64_t nodes_down = 0;
     size_t i;
@@ -63,7 +74,7 @@ void problem_write_slots_of_down_nodes(const json_t *status_file, int unused, in
 
     const int64_t kept = MIN(unused, nodes_down * reserve);
     const char *which = nodes_down > 1 ? " and others that are down" : ", which is down";
-    const bool is_rate = seconds != 0;
+    const bool is_rate = window_s != 0;
 
     out[0] = '\0';
     if (nodes_down > 0 && unused > 0 && is_rate) {
@@ -97,7 +108,7 @@ static bool is_full_only_from_normal_load(const struct snapshot *snapshot,
     if (segment->drained || (segment->clustered && !segment->session)) {
         return false;
     }
-    return status_file_find_problem(snapshot->status_file, "down", NULL) == NULL;
+    return status_file_find_problem(snapshot->status_file, "down", /* about = */ NULL) == NULL;
 }
 
 /* Write why this node cannot use what the cluster has left of a limit. */
@@ -114,15 +125,16 @@ static void write_share_of_this_node(FILE *out, const struct slotshare_segment_s
 }
 
 /* Write where the rest of a limit is, and when a rate limit admits again. */
-static void explain_write_why_mail_waits(FILE *out, const struct snapshot *snapshot,
-                                         const struct counter_row *row) {
+static void write_why_mail_waits(FILE *out, const struct snapshot *snapshot,
+                                 const struct counter_row *row) {
     const struct slotshare_counter_stat *stat = &row->stat;
-    char kept[PROBLEM_PART_MAX];
+    char kept_text[PROBLEM_PART_MAX];
 
     problem_write_slots_of_down_nodes(snapshot->status_file, stat->limit - stat->cluster_in_use,
-                                      stat->reserve, stat->seconds, kept, sizeof kept);
-    fputs(kept, out);
-    if (kept[0] == '\0' && snapshot->segment.stat.clustered && stat->cluster_in_use < stat->limit) {
+                                      stat->reserve, stat->seconds, kept_text, sizeof kept_text);
+    fputs(kept_text, out);
+    if (kept_text[0] == '\0' && snapshot->segment.stat.clustered &&
+        stat->cluster_in_use < stat->limit) {
         write_share_of_this_node(out, &snapshot->segment.stat, stat);
     }
 
@@ -162,7 +174,7 @@ static void write_limit_usage(FILE *out, const struct snapshot *snapshot,
         fprintf(out, ", %s", row->cause_text);
     }
     if (row->held_since != 0 && stat->limit > 0) {
-        explain_write_why_mail_waits(out, snapshot, row);
+        write_why_mail_waits(out, snapshot, row);
     }
 }
 
@@ -177,8 +189,9 @@ void problem_add_counter_override_note(struct problem_list *out, const char *cou
     problem_add(out, &facts, "%s has another limit than in the file", counter);
 }
 
-static void add_limit_problems(const struct snapshot *snapshot, const struct counter_row *row,
-                               int64_t wait_ms, struct problem_list *out) {
+/* Add the entry of a counter that delays mail, or else the note that it is overridden. */
+static void add_limit_problem(const struct snapshot *snapshot, const struct counter_row *row,
+                              int64_t warn_after_ms, struct problem_list *out) {
     const char *name = row->stat.name;
     char cost[PROBLEM_PART_MAX] = "";
     char command[2 * PROBLEM_PART_MAX] = ""; /* so that problem_add() sees if it is too long */
@@ -204,7 +217,7 @@ static void add_limit_problems(const struct snapshot *snapshot, const struct cou
     /* A wait for the hours of a limit is no reason for a warning. */
     const bool wait_counts = row->stat.longest_wait_ms > 0 && !row->closed;
     facts.wait_ms = wait_counts ? row->stat.longest_wait_ms : 0;
-    facts.level = facts.wait_ms > wait_ms ? PROBLEM_WARNING : PROBLEM_NOTE;
+    facts.level = facts.wait_ms > warn_after_ms ? PROBLEM_WARNING : PROBLEM_NOTE;
     problem_add(out, &facts, "%s: mail waits", name);
 }
 
@@ -214,18 +227,18 @@ void problem_write_reload_command(const char *path, char out[PROBLEM_PART_MAX]) 
     suggested_command_format(out, PROBLEM_PART_MAX, "slotshare reload --config", path);
 }
 
-void problem_add_if_certificates_expire(struct problem_list *out, int64_t end) {
-    const int64_t left_s = end - time(NULL);
+void problem_add_if_certificates_expire(struct problem_list *out, int64_t expires_at) {
+    const int64_t left_s = expires_at - time(NULL);
     const bool has_expired = left_s <= 0;
     struct problem_facts facts = {.kind = "certificate",
                                   .level = has_expired ? PROBLEM_CRITICAL : PROBLEM_WARNING,
-                                  .since = has_expired ? end : end - PROBLEM_RENEW_S,
+                                  .since = has_expired ? expires_at : expires_at - PROBLEM_RENEW_S,
                                   .cost = "without it, members cannot connect again",
                                   .advice = "make a new one, with slotshare pki or your own CA; "
                                             "after slotshare init or join",
                                   .command = "slotshare enroll --renew"};
 
-    if (end == 0) {
+    if (expires_at == 0) {
         return;
     }
 
@@ -290,9 +303,11 @@ static const struct problem_table tables[SNAPSHOT_TABLES] = {
                                  .is_record = true},
 };
 
-static void add_segment_table_problems(const struct snapshot *snapshot, struct problem_list *out) {
+/* Add the problems of the segment itself: its own trouble, damage, and tables that are full. */
+static void add_segment_problems(const struct snapshot *snapshot, struct problem_list *out) {
     struct problem_facts facts = {.kind = "segment",
-                                  .level = snapshot->apart ? PROBLEM_WARNING : PROBLEM_CRITICAL};
+                                  .level = snapshot->is_segment_unshared ? PROBLEM_WARNING
+                                                                         : PROBLEM_CRITICAL};
 
     if (snapshot->problem[0] != '\0') {
         facts.cost = snapshot->problem;
@@ -322,7 +337,9 @@ static void add_segment_table_problems(const struct snapshot *snapshot, struct p
     }
 }
 
-/* A holder that knows what else the receiver accepts raises the alarm itself, as "refused". */
+/* Return the level for a receiver that blocks this host. `is_judged` means that a holder of
+ * slots follows the outcomes of deliveries (mail/receiver_health.h). That holder also knows what
+ * the receiver accepts, and raises the alarm itself, with the kind "refused". */
 static enum problem_level level_of_blocking(const struct slotshare_blocked_stat *blocked,
                                             bool is_judged) {
     enum { MANY_REPLIES = 20 };
@@ -350,19 +367,20 @@ static void add_blocking_receiver_problems(const struct snapshot *snapshot,
     }
 }
 
-/* The advice names no [limit], because a second section of that name would replace a provider's. */
+/* Add the note for a receiver whose pace was given up, because slowing down has not helped. The
+ * advice names no [limit], because a second section of that name would replace a provider's. */
 static void add_futile_pace_note(const struct slotshare_pace_stat *pace, struct problem_list *out) {
-    const char *kind = "host";
-    const char *section = pace->host;
+    const char *section_type = "host";
+    const char *section_name = pace->host;
     if (pace->host[0] == '\0') {
-        kind = "domain";
-        section = pace->domain;
+        section_type = "domain";
+        section_name = pace->domain;
     }
 
     char advice[2 * SLOTSHARE_COUNTER_MAX], name[SLOTSHARE_COUNTER_MAX + 1];
     (void)snprintf(advice, sizeof advice,
                    "if it has a rate, set that under [%s \"%s\"], as in: message_rate = 5/min",
-                   kind, section);
+                   section_type, section_name);
     mail_row_name(pace->name, name);
 
     const struct problem_facts facts = {
@@ -370,7 +388,8 @@ static void add_futile_pace_note(const struct slotshare_pace_stat *pace, struct 
     problem_add(out, &facts, "%s still refuses mail, and slowing has not helped", name);
 }
 
-/* Hosts share a pace, so it is one note of the cluster. */
+/* Add a note for each *pace*: a rate to which slotshare has slowed mail because a receiver has
+ * replied "too fast". Hosts share a pace, so it is one note of the cluster. */
 static void add_pace_notes(const struct snapshot *snapshot, struct problem_list *out) {
     for (size_t i = 0; i < snapshot->paces && i < SNAPSHOT_PACES; i++) {
         const struct slotshare_pace_stat *pace = &snapshot->pace[i];
@@ -417,7 +436,7 @@ static void add_bypass_problem(const json_t *found, struct problem_list *out) {
     const json_t *first = json_array_get(json_object_get(found, "holders"), 0);
     const char *address = json_string_value(json_array_get(json_object_get(first, "to"), 0));
     const int count = bypass_connection_count(found);
-    char holders[400];
+    char processes[PROCESSES_TEXT_BYTES];
     char cost[PROBLEM_PART_MAX];
     char command[128];
     struct problem_facts facts = {.kind = "without-slot", .cost = field_text(found, "unknown")};
@@ -430,9 +449,9 @@ static void add_bypass_problem(const json_t *found, struct problem_list *out) {
         return;
     }
 
-    bypass_format_processes(found, holders, sizeof holders);
+    bypass_format_processes(found, processes, sizeof processes);
     (void)snprintf(cost, sizeof cost, "%d connection%s no slot, so limits can be exceeded: %s",
-                   count, count == 1 ? " has" : "s have", holders);
+                   count, count == 1 ? " has" : "s have", processes);
     (void)snprintf(command, sizeof command, "ignore_connections_to = %s",
                    address != NULL ? address : "ADDRESS");
 
@@ -449,8 +468,9 @@ static void add_bypass_problem(const json_t *found, struct problem_list *out) {
 static void add_idle_slots_problem(const json_t *found, struct problem_list *out) {
     const json_t *idle = json_object_get(found, "idle");
     const int64_t count = field_number(idle, "count");
-    const bool mail_waits = problem_list_find(out, PROBLEM_WAITS, NULL, NULL) != NULL;
-    char holders[400];
+    const bool mail_waits =
+        problem_list_find(out, PROBLEM_WAITS, /* node = */ NULL, /* about = */ NULL) != NULL;
+    char processes[PROCESSES_TEXT_BYTES];
     char cost[PROBLEM_PART_MAX];
     const struct problem_facts facts = {
         .kind = "idle-slots",
@@ -461,25 +481,31 @@ static void add_idle_slots_problem(const json_t *found, struct problem_list *out
         .command = "shmstat --once"};
 
     if (count > 0) {
-        bypass_format_processes(idle, holders, sizeof holders);
+        bypass_format_processes(idle, processes, sizeof processes);
         (void)snprintf(cost, sizeof cost, "no other mail can use %" PRId64 " of them: %s", count,
-                       holders);
+                       processes);
         problem_add(out, &facts, "slots have no SMTP connection");
     }
 }
 
-void problems_detect_in_segment(const struct snapshot *snapshot, int64_t wait_ms,
-                                struct problem_list *out) {
-
+/* Add the counters that delay mail or are overridden, and the senders that flood. Add nothing
+ * if the snapshot has the counters of another node (`from`). */
+static void add_counter_problems(const struct snapshot *snapshot, int64_t warn_after_ms,
+                                 struct problem_list *out) {
     for (size_t i = 0; snapshot->from == NULL && i < snapshot->counters; i++) {
         if (snapshot->counter[i].held_since != 0 || snapshot->counter[i].overridden) {
-            add_limit_problems(snapshot, &snapshot->counter[i], wait_ms, out);
+            add_limit_problem(snapshot, &snapshot->counter[i], warn_after_ms, out);
         }
         if (snapshot_shows_unreported_flood(snapshot, &snapshot->counter[i].stat)) {
             problem_add_flood(out, snapshot->counter[i].stat.name,
                               "its limit refuses far more than it allows");
         }
     }
+}
+
+void problems_detect_in_segment(const struct snapshot *snapshot, int64_t warn_after_ms,
+                                struct problem_list *out) {
+    add_counter_problems(snapshot, warn_after_ms, out);
 
     /* If the status file has a table of mail, the bridge has already judged it. */
     if (json_object_get(snapshot->status_file, "mail") == NULL) {
@@ -493,7 +519,7 @@ void problems_detect_in_segment(const struct snapshot *snapshot, int64_t wait_ms
     add_idle_slots_problem(snapshot->without_slot, out);
     problems_detect_in_gate(&snapshot->gate, out);
     problems_detect_in_mail_reports(&snapshot->reports, out);
-    add_segment_table_problems(snapshot, out);
+    add_segment_problems(snapshot, out);
 }
 
 /* ---- the cluster ---- */
@@ -511,6 +537,7 @@ static void add_drained_node_note(const char *name, struct problem_list *out) {
 static void add_silent_member_problems(const struct snapshot *snapshot, struct problem_list *out) {
     for (size_t i = 0; i < snapshot->members; i++) {
         const struct slotshare_member_stat *member = &snapshot->member[i].stat;
+        /* A member that was never heard has been silent since the segment was created. */
         const int64_t silent_ms =
             member->silent_ms >= 0 ? member->silent_ms : (int64_t)snapshot->segment.stat.age_ms;
         const struct problem_facts facts = {
@@ -529,12 +556,12 @@ static bool is_about_unchosen_counter(const struct snapshot *snapshot, const jso
     const bool is_about_counter =
         strcmp(kind, PROBLEM_WAITS) == 0 || strcmp(kind, PROBLEM_OVERRIDE) == 0;
 
-    return is_about_counter && snapshot->only != NULL &&
-           !field_equals(entry, "about", snapshot->only);
+    return is_about_counter && snapshot->chosen_counter != NULL &&
+           !field_equals(entry, "about", snapshot->chosen_counter);
 }
 
 /* Add the problems that the bridge has published. */
-static void add_problems_from_status_file(const struct snapshot *snapshot, int64_t wait_ms,
+static void add_problems_from_status_file(const struct snapshot *snapshot, int64_t warn_after_ms,
                                           struct problem_list *out) {
     size_t i;
     json_t *entry;
@@ -550,7 +577,7 @@ static void add_problems_from_status_file(const struct snapshot *snapshot, int64
             field_equals(entry, "node", out->node)) {
             continue;
         }
-        problem_add_json(out, entry, wait_ms);
+        problem_add_json(out, entry, warn_after_ms);
     }
 }
 
@@ -594,7 +621,8 @@ static bool lacks_session(const struct snapshot *snapshot) {
     return !field_equals(self, "role", "witness");
 }
 
-void problems_detect(const struct snapshot *snapshot, int64_t wait_ms, struct problem_list *out) {
+void problems_detect(const struct snapshot *snapshot, int64_t warn_after_ms,
+                     struct problem_list *out) {
     static const struct problem_facts dead = {
         .kind = "bridge-dead",
         .level = PROBLEM_CRITICAL,
@@ -612,20 +640,22 @@ void problems_detect(const struct snapshot *snapshot, int64_t wait_ms, struct pr
     add_bypass_problem(snapshot->without_slot, out);
     add_idle_slots_problem(snapshot->without_slot, out);
 
-    add_problems_from_status_file(snapshot, wait_ms, out);
+    add_problems_from_status_file(snapshot, warn_after_ms, out);
     problems_detect_in_gate(&snapshot->gate, out);
     problems_detect_in_mail_reports(&snapshot->reports, out);
-    add_segment_table_problems(snapshot, out);
+    add_segment_problems(snapshot, out);
 
     /* If a bridge runs, it makes these slow checks. */
     if (snapshot->checks_host && snapshot->status_file == NULL) {
         host_check_mail_servers(stat->path, snapshot, out);
-        host_check_files(snapshot, true, out);
+        host_check_files(snapshot, /* is_confined = */ true, out);
     }
 
-    const bool bridge_waits_to_start = problem_list_find(out, "start-waits", NULL, NULL) != NULL;
-    if (snapshot->status_file == NULL || snapshot->only != NULL || bridge_waits_to_start) {
-        problems_detect_in_segment(snapshot, wait_ms, out);
+    const bool bridge_waits_to_start =
+        problem_list_find(out, "start-waits", /* node = */ NULL, /* about = */ NULL) != NULL;
+    if (snapshot->status_file == NULL || snapshot->chosen_counter != NULL ||
+        bridge_waits_to_start) {
+        problems_detect_in_segment(snapshot, warn_after_ms, out);
     }
     add_drained_node_notes(snapshot, out);
     if (snapshot->unserved_quota[0] != '\0' && !bridge_waits_to_start) {
@@ -640,7 +670,7 @@ void problems_detect(const struct snapshot *snapshot, int64_t wait_ms, struct pr
         return; /* so nothing is known about the others */
     }
     if (lacks_session(snapshot)) {
-        problem_add_no_session(out, 0);
+        problem_add_no_session(out, /* since = */ 0);
     }
     if (snapshot->status_file == NULL) {
         add_silent_member_problems(snapshot, out);

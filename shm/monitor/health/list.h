@@ -61,13 +61,15 @@ enum problem_mail {
 struct problem_facts {
     const char *kind; /**< a word for programs; docs/reference/messages.md lists all */
     enum problem_level level;
-    const char *node;  /**< "": the cluster; NULL: this node, and `what` begins with its name */
-    const char *about; /**< a counter, a receiver, or another node */
-    int64_t since;     /**< seconds since 1970; 0: unknown */
-    int64_t wait_ms;   /**< for PROBLEM_WAITS: the longest wait of a process */
-    bool closed;       /**< for PROBLEM_WAITS: the mail waits for the hours of its limit */
-    bool is_relay;     /**< `about` is the relay of the mail server */
-    const char *cost, *advice, *command;
+    const char *node;    /**< "": the cluster; NULL: this node, and `what` begins with its name */
+    const char *about;   /**< a counter, a receiver, or another node */
+    int64_t since;       /**< seconds since 1970; 0: unknown */
+    int64_t wait_ms;     /**< for PROBLEM_WAITS: the longest wait of a process */
+    bool closed;         /**< for PROBLEM_WAITS: the mail waits for the hours of its limit */
+    bool is_relay;       /**< `about` is the relay of the mail server */
+    const char *cost;    /**< what follows from the problem */
+    const char *advice;  /**< what to do; it can end in words that lead to the command */
+    const char *command; /**< what to type */
 };
 
 struct problem_list {
@@ -104,8 +106,8 @@ void problem_add(struct problem_list *out, const struct problem_facts *facts, co
 void problem_insert(struct problem_list *out, const struct problem *row);
 
 /** Add an entry that problems_json() has made, here or on another node. It is not trusted.
- * @param wait_ms  warn if a process waits for longer */
-void problem_add_json(struct problem_list *out, const json_t *entry, int64_t wait_ms);
+ * @param warn_after_ms  warn if a process waits for longer */
+void problem_add_json(struct problem_list *out, const json_t *entry, int64_t warn_after_ms);
 
 /** Return the first entry of a kind; NULL: there is none. node, about: NULL: any */
 const struct problem *problem_list_find(const struct problem_list *problems, const char *kind,
@@ -124,11 +126,11 @@ const char *problem_level_name(enum problem_level level);
 enum problem_level problem_worst_level(const struct problem_list *problems);
 
 /** Convert to a JSON array, as snapshot_json_help() describes it.
- * @param lines  with "text"
+ * @param with_text  add the field "text", which has the entry as one line
  * @return a new array; NULL: out of memory */
-json_t *problems_to_json_array(const struct problem_list *problems, bool lines);
+json_t *problems_to_json_array(const struct problem_list *problems, bool with_text);
 static inline json_t *problems_json(const struct problem_list *problems) {
-    return problems_to_json_array(problems, true);
+    return problems_to_json_array(problems, /* with_text = */ true);
 }
 
 /** Return whether a problem is that a receiver takes no mail. */
@@ -139,17 +141,19 @@ static inline bool problem_is_of_receiver(const struct problem *problem) {
 
 /* ---- affected_mail.c ---- */
 
+/** Return which mail a problem of this kind concerns. Neither argument can be NULL. */
 enum problem_mail problem_mail_of_kind(const char *kind, const char *about);
 
 /* ---- detect.c ---- */
 
 /** Get the list of problems from the bridge's status file, or else derive it from the snapshot. Its
  * commands name the segment as its reader has, also those of entries that are added later.
- * @param wait_ms warn if a process waits for longer, for example PROBLEM_WAIT_MS */
-void problems_detect(const struct snapshot *snapshot, int64_t wait_ms, struct problem_list *out);
+ * @param warn_after_ms  warn if a process waits for longer, for example PROBLEM_WAIT_MS */
+void problems_detect(const struct snapshot *snapshot, int64_t warn_after_ms,
+                     struct problem_list *out);
 
 /** Add the problems that a segment shows: of limits, receivers, connections and tables. */
-void problems_detect_in_segment(const struct snapshot *snapshot, int64_t wait_ms,
+void problems_detect_in_segment(const struct snapshot *snapshot, int64_t warn_after_ms,
                                 struct problem_list *out);
 
 /** Add the note that a counter has another limit than in the file. */
@@ -174,16 +178,16 @@ void problem_add_if_table_is_full(struct problem_list *out, const struct problem
 /** Add the problem that this node has no session. */
 void problem_add_no_session(struct problem_list *out, int64_t since);
 
-/** Add a problem if the certificates have expired, or will within PROBLEM_RENEW_S. end: in seconds
- * since 1970; 0: there are none */
-void problem_add_if_certificates_expire(struct problem_list *out, int64_t end);
+/** Add a problem if the certificates have expired, or will within PROBLEM_RENEW_S.
+ * @param expires_at  in seconds since 1970; 0: there are none */
+void problem_add_if_certificates_expire(struct problem_list *out, int64_t expires_at);
 
 /** Write how much of a limit is kept for nodes that are down, as "; 1 is kept for mta5, which is
  * down"; "" if nothing is.
- * @param unused  slots that no node reports in use
- * @param seconds window of a rate limit; 0: not a rate limit */
+ * @param unused    slots that no node reports in use
+ * @param window_s  window of a rate limit; 0: not a rate limit */
 void problem_write_slots_of_down_nodes(const json_t *status_file, int unused, int reserve,
-                                       unsigned seconds, char *out, size_t size);
+                                       unsigned window_s, char *out, size_t size);
 
 /** Write the command that loads this file on a single host. */
 void problem_write_reload_command(const char *path, char out[PROBLEM_PART_MAX]);

@@ -1,6 +1,14 @@
 /* SPDX-License-Identifier: MIT */
-/* Derive problems from the holders' reports and from the table of mail: mail that is stuck,
- * receivers that take none, and senders that flood the queue. */
+/*
+ * Derive problems from what happens to the mail itself. There are two sources:
+ *
+ * - The *reports* of this host (mail/report.h). A *holder* is a service that holds slots for a mail
+ *   server, such as the watcher of Postfix. Its report has its warnings, the receivers that accept
+ *   no mail, and a *row* of queued mail for each limit. Mail is *stuck* if it does not leave
+ *   although its limits have room.
+ * - The *table* of mail, which adds up the rows of all hosts (mail/table.h). Only those sums show
+ *   that a sender floods the queue, or that a backlog will bounce before its turn.
+ */
 #include "shm/monitor/health/mail_problems.h"
 
 #include <inttypes.h>
@@ -17,25 +25,26 @@
  * of all limits. */
 enum { STUCK_MAX = 3 };
 
-/* @param limit  the name of a row; NULL: the mail was never tried */
-static void add_stuck_mail_problem(const char *limit, int64_t queued, int64_t stuck_s,
+/* Add that mail is stuck. `row_name` is the name of its row, or NULL for mail that was never
+ * tried, whose limits are unknown. */
+static void add_stuck_mail_problem(const char *row_name, int64_t queued, int64_t stuck_s,
                                    struct problem_list *out) {
     char cost[PROBLEM_PART_MAX];
     const struct problem_facts facts = {
         .kind = "stuck",
         .level = PROBLEM_WARNING,
-        .about = limit,
+        .about = row_name,
         .since = time(NULL) - stuck_s,
         .cost = cost,
         .advice = "if no other entry names the cause, look in the mail log of that host"};
 
     const char *verb = queued == 1 ? " is" : "s are";
-    const char *symptom = limit != NULL ? "and mail does not leave although its limits have room"
-                                        : "but the mail server asks for no slot";
+    const char *symptom = row_name != NULL ? "and mail does not leave although its limits have room"
+                                           : "but the mail server asks for no slot";
     (void)snprintf(cost, sizeof cost, "%" PRId64 " message%s queued, %s", queued, verb, symptom);
 
-    if (limit != NULL) {
-        problem_add(out, &facts, "mail under %s is stuck", limit);
+    if (row_name != NULL) {
+        problem_add(out, &facts, "mail under %s is stuck", row_name);
     } else {
         problem_add(out, &facts, "mail that was never tried is stuck");
     }
@@ -96,25 +105,27 @@ static void add_stuck_mail_problems(const struct mail_report *report, struct pro
     /* The row of all senders repeats the mail of the other rows, including mail that limits
      * hold. So it is only a fallback. */
     const struct mail_row *senders = mail_report_find_row(report, MAIL_ROW_OF_SENDERS);
-    unsigned stuck = 0;
+    unsigned stuck_rows = 0;
 
     for (const struct mail_row *row = report->row; row < report->row + report->rows; row++) {
+        /* A minor row repeats the mail of others, so report it only if it is the first. */
         const unsigned stuck_max = mail_row_is_minor(row->rank, row->mail.queued) ? 1 : STUCK_MAX;
         if (row == senders || row->mail.stuck_s <= 0) {
             continue;
         }
 
-        if (stuck < stuck_max) {
+        if (stuck_rows < stuck_max) {
             add_stuck_mail_problem(row->name, row->mail.queued, row->mail.stuck_s, out);
         }
-        stuck++;
+        stuck_rows++;
     }
 
-    if (stuck == 0 && senders != NULL && senders->mail.stuck_s > 0) {
+    if (stuck_rows == 0 && senders != NULL && senders->mail.stuck_s > 0) {
         add_stuck_mail_problem(senders->name, senders->mail.queued, senders->mail.stuck_s, out);
     }
     if (report->untried_stuck_s > 0) {
-        add_stuck_mail_problem(NULL, report->untried, report->untried_stuck_s, out);
+        add_stuck_mail_problem(/* row_name = */ NULL, report->untried, report->untried_stuck_s,
+                               out);
     }
 }
 
@@ -158,12 +169,12 @@ void problems_detect_in_mail_reports(const struct mail_reports *reports, struct 
 /* ---- the table ---- */
 
 void problem_add_flood(struct problem_list *out, const char *counter, const char *cost) {
-    char name[SLOTSHARE_COUNTER_MAX + 1];
+    char row_name[SLOTSHARE_COUNTER_MAX + 1];
     char sender[SLOTSHARE_SENDER_MAX + 1];
-    char command[2 * PROBLEM_PART_MAX];
+    char command[2 * PROBLEM_PART_MAX]; /* so that problem_add() sees if it is too long */
 
-    mail_row_name(counter, name);
-    const char *sender_part = mail_row_sender(name);
+    mail_row_name(counter, row_name);
+    const char *sender_part = mail_row_sender(row_name);
     if (sender_part == NULL) {
         return;
     }
@@ -175,7 +186,7 @@ void problem_add_flood(struct problem_list *out, const char *counter, const char
     const struct problem_facts facts = {.kind = PROBLEM_FLOOD,
                                         .level = PROBLEM_WARNING,
                                         .node = "",
-                                        .about = name,
+                                        .about = row_name,
                                         .cost = cost,
                                         .advice = "if the account is hacked, stop it",
                                         .command = command};

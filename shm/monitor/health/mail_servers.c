@@ -1,5 +1,15 @@
 /* SPDX-License-Identifier: MIT */
-/* Check that Postfix and Exim run, and with their parts of slotshare (host.h). */
+/*
+ * Check that Postfix and Exim run, and that they run with their parts of slotshare (host.h). The
+ * checks only read /proc and the servers' files, in their usual places. A server is *on* if
+ * `slotshare postfix on` or `slotshare exim on` has set it up.
+ *
+ * - Postfix needs the *shim*, a library in its SMTP client, and the *watcher*, which holds the
+ *   slots. The *starter* starts the watcher.
+ * - Exim needs slotshare's lines in each SMTP transport, and for some setups slotshare-socket.
+ *
+ * The kernel cuts the name of a process to 15 bytes, so the watcher appears as "slotshare-watch".
+ */
 #include <dirent.h>
 #include <errno.h>
 #include <fnmatch.h>
@@ -14,9 +24,15 @@
 #include "shm/util/json_fields.h"
 
 #define USUAL_DIRECTORY "/run/slotshare/"
+#define ANY_ARGUMENT "*" /* for host_lacks_process() */
 
 static bool exists(const char *path) {
     return access(path, F_OK) == 0;
+}
+
+/* If /proc is mounted with hidepid, even the first process is hidden. */
+static bool can_see_all_processes(void) {
+    return exists("/proc/1/comm");
 }
 
 /* Count the lines of a file that match a pattern, ignoring comments, indentation and case. */
@@ -39,8 +55,10 @@ static int count_lines(const char *path, const char *pattern) {
     return count;
 }
 
+/* Return whether a process has this name, and an argument that matches. Both are patterns of
+ * fnmatch(3). */
 static bool process_matches(pid_t pid, const char *name, const char *argument) {
-    char words[512] = "";
+    char cmdline[512] = "";
     char comm[32];
 
     (void)read_proc_pid_file(pid, "comm", comm, sizeof comm);
@@ -49,15 +67,21 @@ static bool process_matches(pid_t pid, const char *name, const char *argument) {
         return false;
     }
 
-    /* A zombie has no arguments, so it never matches. */
+    /* Each word ends with a zero byte, and the unused last byte of the buffer ends the list. A
+     * zombie has no words, so it never matches. */
     bool has_argument = false;
-    (void)read_proc_pid_file(pid, "cmdline", words, sizeof words - 1);
-    for (const char *word = words; *word != '\0'; word += strlen(word) + 1) {
+    (void)read_proc_pid_file(pid, "cmdline", cmdline, sizeof cmdline - 1);
+    for (const char *word = cmdline; *word != '\0'; word += strlen(word) + 1) {
         has_argument |= fnmatch(argument, word, 0) == 0;
     }
 
+    if (!has_argument) {
+        return false;
+    }
+
     /* Monitors run queries such as `exim -bpc`. Only -bd and -bw start a daemon. */
-    return has_argument && fnmatch("-b[!dw]*", words + strlen(words) + 1, 0) != 0;
+    const char *first_argument = cmdline + strlen(cmdline) + 1;
+    return fnmatch("-b[!dw]*", first_argument, 0) != 0;
 }
 
 bool host_lacks_process(const char *name, const char *argument) {
@@ -73,8 +97,12 @@ bool host_lacks_process(const char *name, const char *argument) {
     }
 
     bool runs = false;
-    const struct dirent *entry;
-    while (!runs && (entry = readdir(processes)) != NULL) {
+    while (!runs) {
+        const struct dirent *entry = readdir(processes);
+        if (entry == NULL) {
+            break;
+        }
+
         const pid_t pid = (pid_t)strtol(entry->d_name, NULL, 10);
         runs = pid > 0 && process_matches(pid, name, argument);
     }
@@ -82,9 +110,11 @@ bool host_lacks_process(const char *name, const char *argument) {
     return !runs;
 }
 
-/* @param start  the arguments that start the program on a host without systemd */
+/* Add that a mail server does not run. `name` is for the text, `program` is its command and its
+ * systemd unit, and `start_arguments` start it on a host without systemd. */
 static void add_stopped_server(const struct snapshot *snapshot, const char *name,
-                               const char *program, const char *start, struct problem_list *out) {
+                               const char *program, const char *start_arguments,
+                               struct problem_list *out) {
     char command[64];
     const struct problem_facts facts = {.kind = "stopped",
                                         .level = snapshot->segment.stat.drained ? PROBLEM_NOTE
@@ -97,7 +127,7 @@ static void add_stopped_server(const struct snapshot *snapshot, const char *name
     if (host_has_systemd()) {
         (void)snprintf(command, sizeof command, "systemctl restart %s", program);
     } else {
-        (void)snprintf(command, sizeof command, "%s %s", program, start);
+        (void)snprintf(command, sizeof command, "%s %s", program, start_arguments);
     }
     problem_add(out, &facts, "%s does not run", name);
 }
@@ -112,6 +142,7 @@ static bool should_use_limits_but_does_not(const struct snapshot *snapshot) {
         return false;
     }
 
+    /* The bridge itself is one owner. */
     return stat->owners_used <= 1 && !snapshot->has_taken_slots;
 }
 
@@ -149,10 +180,10 @@ static void check_postfix(const struct snapshot *snapshot, struct problem_list *
                                         .command = "slotshare postfix check"};
     const bool misses_shim = problem_list_find(out, "holder", out->node, "presence") != NULL;
 
-    if (host_lacks_process("master", "*")) {
+    if (host_lacks_process("master", ANY_ARGUMENT)) {
         add_stopped_server(snapshot, "Postfix", "postfix", "start", out);
-    } else if (host_lacks_process("slotshare-start", "*") &&
-               (misses_shim || host_lacks_process("slotshare-watch", "*"))) {
+    } else if (host_lacks_process("slotshare-start", ANY_ARGUMENT) &&
+               (misses_shim || host_lacks_process("slotshare-watch", ANY_ARGUMENT))) {
         problem_add(out, &facts, "Postfix runs without slotshare");
     }
 }
@@ -165,7 +196,7 @@ static void check_postfix_that_is_off(const struct snapshot *snapshot, struct pr
     }
 
     /* An SMTP client stays for max_idle after its last delivery. */
-    if (exists("/proc/1/comm") && !host_lacks_process("smtp", "unix")) {
+    if (can_see_all_processes() && !host_lacks_process("smtp", "unix")) {
         add_forgotten_server("Postfix", "postfix", "slotshare postfix on", out);
     }
 }
@@ -173,8 +204,9 @@ static void check_postfix_that_is_off(const struct snapshot *snapshot, struct pr
 /* The service can run in another PID namespace, or with another socket. So it counts as stopped
  * only if neither its process nor its usual socket is there. */
 static bool socket_service_is_stopped(void) {
-    const struct sockaddr_un address = {AF_UNIX, USUAL_DIRECTORY "socket"};
-    if (!host_lacks_process("slotshare-sock*", "*")) {
+    const struct sockaddr_un address = {.sun_family = AF_UNIX,
+                                        .sun_path = USUAL_DIRECTORY "socket"};
+    if (!host_lacks_process("slotshare-sock*", ANY_ARGUMENT)) {
         return false;
     }
 
@@ -199,13 +231,14 @@ static void check_exim_that_is_off(const struct snapshot *snapshot, const char *
         return;
     }
 
-    if (exists("/proc/1/comm") && !host_lacks_process("exim*", "*")) {
+    if (can_see_all_processes() && !host_lacks_process("exim*", ANY_ARGUMENT)) {
         add_forgotten_server("Exim", "exim", "slotshare exim on", out);
     }
 }
 
-/* Only `exim on` includes our own files, so only then can the transports be counted. A setup by
- * hand may leave transports out. */
+/* Return how many of Exim's SMTP transports use slotshare. Only `exim on` includes our own
+ * files, so only then can they be counted. A setup by hand may leave transports out, so all
+ * count as limited if it mentions slotshare. */
 static int count_limited_transports(const char *config, int transports) {
     const bool mentions_slotshare = count_lines(config, "*slotshare*") > 0;
 
@@ -227,7 +260,7 @@ static void check_exim(const struct snapshot *snapshot, const char *program, con
         check_exim_that_is_off(snapshot, config, out);
         return;
     }
-    if (host_lacks_process("exim*", "*")) {
+    if (host_lacks_process("exim*", ANY_ARGUMENT)) {
         add_stopped_server(snapshot, "Exim", program, "-bd -q1m", out);
     }
 

@@ -13,18 +13,18 @@
 void problem_add_section_override_note(struct problem_list *out,
                                        const struct conf_override *override) {
     char counter[SLOTSHARE_COUNTER_MAX + 1];
-    char number[16] = "lifted";
+    char limit_text[16] = "lifted"; /* stays for an override without a limit */
     char cost[PROBLEM_PART_MAX];
 
     name_of_section_counter(override->scope, override->binding, override->name, override->option,
                             counter);
     if (override->limit >= 0) {
-        (void)snprintf(number, sizeof number, "%d", override->limit);
+        (void)snprintf(limit_text, sizeof limit_text, "%d", override->limit);
     }
 
     const struct short_text until = text_day_and_time((int64_t) override->until);
     const char *before_reason = override->note.reason[0] != '\0' ? ": " : "";
-    (void)snprintf(cost, sizeof cost, "the limit is %s, override until %s%s%s", number, until.text,
-                   before_reason, override->note.reason);
+    (void)snprintf(cost, sizeof cost, "the limit is %s, override until %s%s%s", limit_text,
+                   until.text, before_reason, override->note.reason);
     problem_add_counter_override_note(out, counter, cost);
 }
