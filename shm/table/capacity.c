@@ -1,7 +1,15 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Keep the segment's tables from filling up, by evicting idle counters and by growing the tables in
- * place. See capacity.h.
+ * Keep the segment's tables from filling up. This file has three mechanisms:
+ *
+ * - Evicting: when the table of counters is nearly full, a clock hand (header.sweep) goes round
+ *   it, and removes each counter that nobody has used since its last visit.
+ * - Trimming: while there is room, a slower pass removes idle counters in batches, because
+ *   monitors read every counter.
+ * - Growing: a table doubles in place, by allocating pages of the file that is mapped already.
+ *
+ * Evicting and trimming run in one process at a time, under the try-lock header.resizing.
+ * Workers use the counters meanwhile. Growing needs no lock.
  */
 #include "shm/table/capacity.h"
 
@@ -41,10 +49,11 @@ static void finish_counter_removal(const struct segment *segment, uint32_t index
 
     /* Clear its bit, so that the bridge's scans of rate limits skip it. relaxed: this is published
      * with `use`. */
-    atomic_fetch_and_explicit(&segment->rated[index / 64], ~(UINT64_C(1) << index % 64),
-                              memory_order_relaxed);
+    atomic_fetch_and_explicit(&segment->rated[index / COUNTER_BITMAP_BITS],
+                              ~(UINT64_C(1) << index % COUNTER_BITMAP_BITS), memory_order_relaxed);
 
-    /* An entry that cannot be unlinked, because its chain is damaged, is never used again. */
+    /* If the chain is damaged, the entry cannot be unlinked. It then becomes an ENTRY_PART of no
+     * counter, so that it is never used again. */
     enum entry_kind next_kind = ENTRY_PART;
     if (counter_unlink(segment, index)) {
         counter_free_name_entries(segment, index);
@@ -54,9 +63,9 @@ static void finish_counter_removal(const struct segment *segment, uint32_t index
     atomic_fetch_sub_explicit(&segment->header->counters_used, 1, memory_order_relaxed);
 }
 
-/* Return whether nothing has used the counter since the last visit, and nothing depends on it. This
- * also records the present visit. */
-static bool counter_is_idle(const struct segment *segment, struct counter *counter) {
+/* Record this visit in counter.swept. Return whether nothing has used the counter since the last
+ * visit, and no pin, grant or throttle depends on it. */
+static bool note_visit_and_check_idle(const struct segment *segment, struct counter *counter) {
     uint64_t takes = atomic_load_explicit(&counter->takes, memory_order_relaxed);
     uint64_t refusals = atomic_load_explicit(&counter->refusals, memory_order_relaxed);
     uint32_t attempts = (uint32_t)(takes + refusals);
@@ -82,9 +91,10 @@ static bool evict_idle_counter(const struct segment *segment, uint32_t me, uint3
         return false;
     }
 
-    /* Step 1, unless a process has taken that step and then died. */
+    /* Take step 1, unless a process has taken it and then died. A rate limit is empty when its
+     * window has no events, and any other counter when `word` counts no slots. */
     bool is_evicted = counter_word_count(word) == COUNT_EVICTED;
-    if (!is_evicted && counter_is_idle(segment, counter) &&
+    if (!is_evicted && note_visit_and_check_idle(segment, counter) &&
         (counter_is_rate(segment, counter) ? rate_is_idle(segment, me, index)
                                            : counter_word_count(word) == 0)) {
         is_evicted = slot_compare_and_swap_count(segment, me, counter, word, COUNT_EVICTED) != 0;
@@ -118,6 +128,8 @@ uint32_t capacity_evict_idle_counters(slotshare *handle, uint32_t me, uint32_t v
     return evicted;
 }
 
+/* ---- trimming -------------------------------------------------------------------------------- */
+
 /* Return whether this is the only counter that its limit can have. Monitors ask for such a counter
  * by name, and the configuration bounds their number. */
 static bool is_sole_counter_of_limit(const struct segment *segment, uint32_t index) {
@@ -126,12 +138,14 @@ static bool is_sole_counter_of_limit(const struct segment *segment, uint32_t ind
         return false;
     }
 
+    /* match.parts are the names by which the limit counts separately. It has one counter if its
+     * section fixes all of these names. */
     const uint8_t named_by_section =
         match.scope == SLOTSHARE_SCOPE_GLOBAL ? 0 : section_default_count_per(match.scope);
     return (match.parts & ~named_by_section) == 0;
 }
 
-/* Return whether a counter is unused and was never full. The totals of one that was full tell why
+/* Return whether a counter is unused and was never full. The totals of one that was full show why
  * mail waits, or what a trial has found. */
 static bool is_disposable(const struct segment *segment, const struct counter *counter) {
     return counter_is_live(counter) &&
@@ -195,6 +209,7 @@ _Thread_local int capacity_errno;
 static int touch_pages(char *start, const char *end, uintptr_t page_size) {
     for (char *address = start; address < end; address += page_size) {
         long result;
+
         /* This futex operation is an atomic "or 0", and wakes nobody. */
         do {
             result = syscall(SYS_futex, address, FUTEX_WAKE_OP, 0, NULL, address,
@@ -240,40 +255,41 @@ static uint32_t next_table_size(uint32_t size, uint32_t max) {
 
 /* Publish that the table has space for `new_size` entries. If this fails, another process has made
  * it at least as large. */
-static void raise_table_size(_Atomic uint32_t *size, uint32_t before, uint32_t new_size) {
+static void raise_table_size(_Atomic uint32_t *size, uint32_t old_size, uint32_t new_size) {
     /* release: see usable_table_entries() */
-    (void)atomic_compare_exchange_strong_explicit(size, &before, new_size, memory_order_acq_rel,
+    (void)atomic_compare_exchange_strong_explicit(size, &old_size, new_size, memory_order_acq_rel,
                                                   memory_order_relaxed);
 }
 
-bool capacity_grow_counter_table(const struct segment *segment, uint32_t before) {
-    uint32_t new_size = next_table_size(before, segment->counter_max);
-    if (counter_count(segment) == before && new_size > before &&
-        capacity_allocate_pages(segment, &segment->counters[before],
+bool capacity_grow_counter_table(const struct segment *segment, uint32_t old_size) {
+    uint32_t new_size = next_table_size(old_size, segment->counter_max);
+    if (counter_count(segment) == old_size && new_size > old_size &&
+        capacity_allocate_pages(segment, &segment->counters[old_size],
                                 &segment->counters[new_size])) {
-        raise_table_size(&segment->header->counters_now, before, new_size);
+        raise_table_size(&segment->header->counters_now, old_size, new_size);
     }
-    return counter_count(segment) > before;
+    return counter_count(segment) > old_size;
 }
 
-bool capacity_grow_owner_table(const struct segment *segment, uint32_t before) {
-    uint32_t new_size = next_table_size(before, segment->owner_max);
-    if (owner_count(segment) == before && new_size > before &&
-        capacity_allocate_pages(segment, &segment->owners[before], &segment->owners[new_size])) {
-        raise_table_size(&segment->header->owners_now, before, new_size);
+bool capacity_grow_owner_table(const struct segment *segment, uint32_t old_size) {
+    uint32_t new_size = next_table_size(old_size, segment->owner_max);
+    if (owner_count(segment) == old_size && new_size > old_size &&
+        capacity_allocate_pages(segment, &segment->owners[old_size], &segment->owners[new_size])) {
+        raise_table_size(&segment->header->owners_now, old_size, new_size);
     }
-    return owner_count(segment) > before;
+    return owner_count(segment) > old_size;
 }
 
-bool capacity_grow_slot_table(const struct segment *segment, uint32_t before) {
-    uint32_t new_size = next_table_size(before, segment->chunk_max);
-    if (chunk_count(segment) == before && new_size > before &&
-        capacity_allocate_pages(segment, &segment->chunks[before], &segment->chunks[new_size]) &&
-        capacity_allocate_pages(segment, &segment->slots[(size_t)before * SLOTS_PER_CHUNK],
+/* The size is in chunks. Each slot record of a chunk also has an entry in the table of names. */
+bool capacity_grow_slot_table(const struct segment *segment, uint32_t old_size) {
+    uint32_t new_size = next_table_size(old_size, segment->chunk_max);
+    if (chunk_count(segment) == old_size && new_size > old_size &&
+        capacity_allocate_pages(segment, &segment->chunks[old_size], &segment->chunks[new_size]) &&
+        capacity_allocate_pages(segment, &segment->slots[(size_t)old_size * SLOTS_PER_CHUNK],
                                 &segment->slots[(size_t)new_size * SLOTS_PER_CHUNK]) &&
-        capacity_allocate_pages(segment, &segment->names[(size_t)before * SLOTS_PER_CHUNK],
+        capacity_allocate_pages(segment, &segment->names[(size_t)old_size * SLOTS_PER_CHUNK],
                                 &segment->names[(size_t)new_size * SLOTS_PER_CHUNK])) {
-        raise_table_size(&segment->header->chunks_now, before, new_size);
+        raise_table_size(&segment->header->chunks_now, old_size, new_size);
     }
-    return chunk_count(segment) > before;
+    return chunk_count(segment) > old_size;
 }

@@ -21,14 +21,15 @@
  * Advance the clock hand by up to `visits` entries, and evict the idle ones. This does
  * nothing while another process is at it.
  * @param me  the caller's owner record
- * @return the number of entries that are free now.
+ * @return the number of counters that it has evicted.
  */
 uint32_t capacity_evict_idle_counters(slotshare *handle, uint32_t me, uint32_t visits);
 
 /** How far capacity_trim_counters() has come in its pass over the table. All 0 at first. */
 struct trimming {
-    uint32_t next, disposable;
-    bool evicts; /**< the last pass has left too many disposable counters */
+    uint32_t next;       /**< the index of the next entry to visit */
+    uint32_t disposable; /**< the idle counters that this pass has found and not evicted */
+    bool evicts;         /**< the last pass has left too many disposable counters */
 };
 
 /** Visit the next part of the table. Monitors read every counter, so once a thousand are idle and
@@ -43,13 +44,13 @@ bool capacity_is_nearly_exhausted(const struct segment *segment);
  * Double the table of counters, of owners, or of chunks with their slots, up to its largest size.
  * This needs no claim: several processes can do it at once, because no process relies on the number
  * for longer than a pass. Records keep their numbers, and scans end at the new one.
- * @param before  the size when no record was free
+ * @param old_size  the size when no record was free
  * @return true: there is more room, even if another process made it; false: the table has its
  *         largest size, or the disk is full.
  */
-bool capacity_grow_counter_table(const struct segment *segment, uint32_t before);
-bool capacity_grow_owner_table(const struct segment *segment, uint32_t before);
-bool capacity_grow_slot_table(const struct segment *segment, uint32_t before);
+bool capacity_grow_counter_table(const struct segment *segment, uint32_t old_size);
+bool capacity_grow_owner_table(const struct segment *segment, uint32_t old_size);
+bool capacity_grow_slot_table(const struct segment *segment, uint32_t old_size);
 
 /** Allocate disk space for a part of the mapping. @return false: there is no space or no memory;
  * header.grow_errno and capacity_errno say which */

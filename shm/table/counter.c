@@ -1,8 +1,18 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * The lock-free hash table that maps a name such as "host:mx.example.com" to its counter
- * (counter.h). This file allocates entries, searches and changes the hash chains, and cleans up
- * after a process that died while it inserted a counter.
+ * The lock-free hash table that maps a name such as "host:mx.example.com" to its counter.
+ * counter.h has its invariants. An owner inserts a counter in these steps:
+ *
+ * 1. It claims a free entry, and more for a long name, and notes them in its own record.
+ * 2. It fills them while the entry's generation is odd, which keeps readers away.
+ * 3. It links the entry at the head of its hash chain. From then on, the counter exists.
+ * 4. It publishes the entry by making its generation even, and ends the claims.
+ *
+ * If the owner dies, recovery finishes an insertion that has passed step 3, and undoes any
+ * other.
+ *
+ * A link is the index of an entry + 1, so that 0 (NONE) means no entry. The heads of chains,
+ * counter.next, counter.part and owner.claims are links.
  */
 #include "shm/table/counter.h"
 
@@ -14,9 +24,8 @@
 
 /* ---- entries --------------------------------------------------------------------------------- */
 
-/* An owner notes each entry that it claims in its own record first, so that recovery finds it. */
-
 enum {
+    NAME_WORD_BYTES = sizeof(uint32_t),
     CLAIM_TRIES = 4096,    /* the most entries that one search for a free entry checks */
     CLAIM_RUN = 8,         /* the neighbouring entries that it checks between two leaps */
     CHAIN_TRIES = 1000000, /* a chain that cannot be walked in so many tries is damaged */
@@ -50,8 +59,8 @@ static uint32_t claim_free_entry(const struct segment *segment, uint32_t me,
         uint32_t index =
             atomic_fetch_add_explicit(&header->cursor, stride, memory_order_relaxed) % table_size;
         struct counter *counter = &segment->counters[index];
-        uint32_t use = atomic_load_explicit(&counter->use, memory_order_relaxed);
-        if (entry_state_kind(use) != ENTRY_FREE) {
+        uint32_t state = atomic_load_explicit(&counter->use, memory_order_relaxed);
+        if (entry_state_kind(state) != ENTRY_FREE) {
             continue;
         }
 
@@ -59,7 +68,7 @@ static uint32_t claim_free_entry(const struct segment *segment, uint32_t me,
          * claim */
         atomic_store_explicit(&segment->owners[me].claims[claim_number], index + 1,
                               memory_order_relaxed);
-        if (atomic_compare_exchange_strong_explicit(&counter->use, &use,
+        if (atomic_compare_exchange_strong_explicit(&counter->use, &state,
                                                     pack_entry_state(me, ENTRY_CLAIMED),
                                                     memory_order_acq_rel, memory_order_relaxed)) {
             atomic_fetch_add_explicit(&header->counters_used, 1, memory_order_relaxed);
@@ -91,7 +100,7 @@ static void reset_claimed_entry(const struct segment *segment, uint32_t me, stru
 
 /* Publish an entry that is in its chain, by making its generation even.
  * @param generation  the odd generation; it is changed to the even one */
-static void mark_entry_as_inserted(struct counter *counter, uint32_t *generation) {
+static void publish_entry(struct counter *counter, uint32_t *generation) {
     uint32_t expected = *generation;
     /* release: the next acquire sees the whole entry. This fails if another process has published
      * the entry first. */
@@ -100,20 +109,23 @@ static void mark_entry_as_inserted(struct counter *counter, uint32_t *generation
     *generation += 1;
 }
 
-/* End the claims of `owner`. With `keep`, its entries stay in the table, and otherwise they become
- * free again. The parts of the name come before the counter itself, because recovery returns if the
- * counter is no longer CLAIMED. */
-static void release_claimed_entries(const struct segment *segment, uint32_t owner, bool keep) {
+/* End the claims of `owner`. With `keep`, its entries stay in the table, and otherwise they
+ * become free again. claims[0] is the counter itself, and the others are the parts of its name.
+ * The loop runs backwards, because recovery takes a counter that is no longer CLAIMED for
+ * finished. */
+static void end_claims(const struct segment *segment, uint32_t owner, bool keep) {
     struct owner *record = &segment->owners[owner];
 
     for (uint32_t i = NAME_PARTS_MAX + 1; i-- > 0;) {
-        uint32_t claim = atomic_load_explicit(&record->claims[i], memory_order_relaxed);
-        struct counter *counter = claim == NONE ? NULL : counter_at(segment, claim - 1);
-        uint32_t claimed = pack_entry_state(owner, ENTRY_CLAIMED);
+        uint32_t link = atomic_load_explicit(&record->claims[i], memory_order_relaxed);
+        struct counter *counter = link == NONE ? NULL : counter_at(segment, link - 1);
+        uint32_t claimed_state = pack_entry_state(owner, ENTRY_CLAIMED);
         const enum entry_kind next_kind = !keep ? ENTRY_FREE : i == 0 ? ENTRY_LIVE : ENTRY_PART;
 
+        /* The compare-and-swap fails if the claim was noted but never won, or has ended already.
+         * Only an entry that it frees is subtracted from the total. */
         if (counter != NULL &&
-            atomic_compare_exchange_strong_explicit(&counter->use, &claimed,
+            atomic_compare_exchange_strong_explicit(&counter->use, &claimed_state,
                                                     pack_entry_state(0, next_kind),
                                                     memory_order_acq_rel, memory_order_relaxed) &&
             !keep) {
@@ -137,7 +149,7 @@ struct name_words {
 static void pack_name_into_words(const struct segment *segment, const char *name, size_t length,
                                  struct name_words *out) {
     out->length = (uint32_t)length;
-    out->count = (uint32_t)((length + 3) / 4);
+    out->count = (uint32_t)((length + (NAME_WORD_BYTES - 1)) / NAME_WORD_BYTES);
 
     /* Pad the last word with zeros. */
     out->word[out->count ? out->count - 1 : 0] = 0;
@@ -188,6 +200,8 @@ static bool generation_is_unchanged(const struct counter *counter, uint32_t gene
     return atomic_load_explicit(&counter->generation, memory_order_relaxed) == generation;
 }
 
+/* Return whether the entry has this name.
+ * @param generation  set to the generation that the entry had during the comparison */
 static bool entry_has_name(const struct segment *segment, struct counter *counter,
                            const struct name_words *name, uint32_t *generation) {
     bool equal;
@@ -220,9 +234,9 @@ static int search_hash_chain(const struct segment *segment, const struct name_wo
     _Atomic uint64_t *bucket = hash_bucket_of(segment, name->hash);
     *head = atomic_load_explicit(bucket, memory_order_acquire);
 
-    uint32_t next = bucket_chain_head(*head);
-    for (uint32_t steps = 0; next != NONE; steps++) {
-        struct counter *counter = counter_at(segment, next - 1);
+    uint32_t link = bucket_chain_head(*head);
+    for (uint32_t steps = 0; link != NONE; steps++) {
+        struct counter *counter = counter_at(segment, link - 1);
         if (counter == NULL || steps > counter_count(segment)) {
             /* An index out of range, or a loop: damaged, unless the chain has changed meanwhile. */
             return atomic_load_explicit(bucket, memory_order_acquire) == *head ? SLOTSHARE_EDAMAGED
@@ -231,7 +245,7 @@ static int search_hash_chain(const struct segment *segment, const struct name_wo
 
         if (entry_has_name(segment, counter, name, generation) &&
             !entry_is_being_removed(counter)) {
-            *index = next - 1;
+            *index = link - 1;
             if (*generation % 2 == 0) {
                 return SLOTSHARE_OK;
             }
@@ -246,12 +260,12 @@ static int search_hash_chain(const struct segment *segment, const struct name_wo
             if (segment->read_only) {
                 *generation += 1; /* as another process will publish it */
             } else {
-                mark_entry_as_inserted(counter, generation);
+                publish_entry(counter, generation);
             }
             return SLOTSHARE_OK;
         }
 
-        next = atomic_load_explicit(&counter->next, memory_order_acquire);
+        link = atomic_load_explicit(&counter->next, memory_order_acquire);
     }
 
     /* The name is absent only if the chain has not changed during the search. */
@@ -260,6 +274,7 @@ static int search_hash_chain(const struct segment *segment, const struct name_wo
                                                                        : SLOTSHARE_ESTALE;
 }
 
+/* As search_hash_chain(), but repeat the search until the chain has not changed during it. */
 static int find_by_packed_name(const struct segment *segment, const struct name_words *name,
                                uint64_t *head, uint32_t *index, uint32_t *generation) {
     int result;
@@ -313,11 +328,13 @@ static void fill_counter_entry(struct counter *counter, const struct name_words 
 
 /* Set or clear the entry's bit in the set of rate limits. relaxed: as in fill_counter_entry() */
 static void mark_as_rate_limit(const struct segment *segment, uint32_t index, bool is_rate) {
-    const uint64_t bit = UINT64_C(1) << index % 64;
+    const uint64_t bit = UINT64_C(1) << index % COUNTER_BITMAP_BITS;
     if (is_rate) {
-        atomic_fetch_or_explicit(&segment->rated[index / 64], bit, memory_order_relaxed);
+        atomic_fetch_or_explicit(&segment->rated[index / COUNTER_BITMAP_BITS], bit,
+                                 memory_order_relaxed);
     } else if (counter_is_rate(segment, &segment->counters[index])) {
-        atomic_fetch_and_explicit(&segment->rated[index / 64], ~bit, memory_order_relaxed);
+        atomic_fetch_and_explicit(&segment->rated[index / COUNTER_BITMAP_BITS], ~bit,
+                                  memory_order_relaxed);
     }
 }
 
@@ -325,15 +342,15 @@ static void mark_as_rate_limit(const struct segment *segment, uint32_t index, bo
  * @return SLOTSHARE_OK, SLOTSHARE_ECOUNTERS. */
 static int build_counter_entry(const struct segment *segment, uint32_t me,
                                const struct name_words *name, bool is_rate, uint32_t *out) {
-    uint32_t index = claim_free_entry(segment, me, 0);
+    uint32_t index = claim_free_entry(segment, me, /* claim_number = */ 0);
     if (index == NO_ENTRY) {
         return SLOTSHARE_ECOUNTERS;
     }
 
     struct counter *counter = &segment->counters[index];
     const uint32_t first_count = is_rate ? rate_init_window(segment, index) : 0;
-    if (first_count == COUNT_EVICTED) {
-        release_claimed_entries(segment, me, false);
+    if (first_count == COUNT_EVICTED) { /* the disk has no space for its window */
+        end_claims(segment, me, /* keep = */ false);
         return SLOTSHARE_ECOUNTERS;
     }
 
@@ -342,22 +359,22 @@ static int build_counter_entry(const struct segment *segment, uint32_t me,
     fill_counter_entry(counter, name);
 
     /* Link a further entry for each part of a long name. Its `cap` names the counter that it
-     * belongs to. */
+     * belongs to, as {odd generation:32, link:32}. */
     uint32_t generation = atomic_load_explicit(&counter->generation, memory_order_relaxed);
     _Atomic uint32_t *link = &counter->part;
     uint32_t claim_number = 1;
     for (uint32_t words_placed = NAME_INLINE; words_placed < name->count;
          words_placed += NAME_PART) {
-        uint32_t part = claim_free_entry(segment, me, claim_number++);
-        if (part == NO_ENTRY) {
-            release_claimed_entries(segment, me, false);
+        uint32_t part_index = claim_free_entry(segment, me, claim_number++);
+        if (part_index == NO_ENTRY) {
+            end_claims(segment, me, /* keep = */ false);
             return SLOTSHARE_ECOUNTERS;
         }
 
-        atomic_store_explicit(&segment->counters[part].cap,
+        atomic_store_explicit(&segment->counters[part_index].cap,
                               (uint64_t)generation << 32 | (index + 1), memory_order_relaxed);
-        atomic_store_explicit(link, part + 1, memory_order_relaxed);
-        link = &counter_name_part(segment, part + 1)->next;
+        atomic_store_explicit(link, part_index + 1, memory_order_relaxed);
+        link = &counter_name_part(segment, part_index + 1)->next;
     }
     atomic_store_explicit(link, NONE, memory_order_relaxed);
 
@@ -383,8 +400,9 @@ int counter_insert(const struct segment *segment, uint32_t me, const char *name,
     do {
         int result = find_by_packed_name(segment, &packed, &head, index, generation);
         if (result != SLOTSHARE_FULL) {
-            /* Another process may have inserted the name while this one built an entry. */
-            release_claimed_entries(segment, me, false);
+            /* The name is in the table, or the table is damaged. Another process may have inserted
+             * the name while this one built an entry, so free that entry. */
+            end_claims(segment, me, /* keep = */ false);
             return result;
         }
 
@@ -409,8 +427,8 @@ int counter_insert(const struct segment *segment, uint32_t me, const char *name,
 
     *index = new_index;
     *generation = odd_generation;
-    mark_entry_as_inserted(&segment->counters[new_index], generation);
-    release_claimed_entries(segment, me, true);
+    publish_entry(&segment->counters[new_index], generation);
+    end_claims(segment, me, /* keep = */ true);
     return SLOTSHARE_OK;
 }
 
@@ -452,7 +470,7 @@ int counter_name(const struct segment *segment, uint32_t index, char *out) {
     }
 
     uint32_t words[NAME_WORDS_MAX];
-    for (uint32_t i = 0; i < (length + 3) / 4; i++) {
+    for (uint32_t i = 0; i < (length + (NAME_WORD_BYTES - 1)) / NAME_WORD_BYTES; i++) {
         const _Atomic uint32_t *word = name_word_at(segment, counter, i);
         if (word == NULL) {
             return -1;
@@ -474,10 +492,13 @@ bool counter_find_limit(const struct segment *segment, uint32_t index, struct ru
 }
 
 void counter_request_larger_share(const struct segment *segment, uint32_t index) {
-    _Atomic uint64_t *word = &segment->wanted[index / 64];
-    _Atomic uint64_t *summary = &segment->wanted[segment->wanted_words + index / 4096];
-    uint64_t bit = UINT64_C(1) << (index % 64);
-    uint64_t summary_bit = UINT64_C(1) << (index / 64 % 64);
+    /* The bitmap is followed by a summary, which has one bit for each word of the bitmap. */
+    enum { COUNTERS_PER_SUMMARY_WORD = COUNTER_BITMAP_BITS * COUNTER_BITMAP_BITS };
+    _Atomic uint64_t *word = &segment->wanted[index / COUNTER_BITMAP_BITS];
+    _Atomic uint64_t *summary =
+        &segment->wanted[segment->wanted_words + index / COUNTERS_PER_SUMMARY_WORD];
+    uint64_t bit = UINT64_C(1) << (index % COUNTER_BITMAP_BITS);
+    uint64_t summary_bit = UINT64_C(1) << (index / COUNTER_BITMAP_BITS % COUNTER_BITMAP_BITS);
 
     /* Bridges of the first version read the summary. Check both bits each time, because a process
      * may have died after setting the first. */
@@ -491,16 +512,19 @@ void counter_request_larger_share(const struct segment *segment, uint32_t index)
 
 uint32_t counter_bitmap_next(const struct segment *segment, const _Atomic uint64_t *set,
                              uint32_t from) {
-    uint64_t mask = UINT64_MAX << (from % 64);
+    enum { LAST_BIT = COUNTER_BITMAP_BITS - 1 };
+    uint64_t mask = UINT64_MAX << (from % COUNTER_BITMAP_BITS);
 
-    /* Skip from one 64-bit word of the set to the next. The mask hides the bits below `from`. */
-    for (uint32_t i = from; i < counter_count(segment); i = (i | 63) + 1, mask = UINT64_MAX) {
-        uint64_t bits = atomic_load_explicit(&set[i / 64], memory_order_acquire) & mask;
+    /* Each step goes to the first bit of the next word. In the first word, the mask hides the bits
+     * below `from`. */
+    for (uint32_t i = from; i < counter_count(segment); i = (i | LAST_BIT) + 1, mask = UINT64_MAX) {
+        uint64_t bits =
+            atomic_load_explicit(&set[i / COUNTER_BITMAP_BITS], memory_order_acquire) & mask;
         if (bits != 0) {
-            return i / 64 * 64 + (uint32_t)__builtin_ctzll(bits);
+            return i / COUNTER_BITMAP_BITS * COUNTER_BITMAP_BITS + (uint32_t)__builtin_ctzll(bits);
         }
     }
-    return UINT32_MAX;
+    return COUNTER_BITMAP_END;
 }
 
 /* ---- removing -------------------------------------------------------------------------------- */
@@ -517,18 +541,18 @@ static int locate_in_chain(const struct segment *segment, uint32_t index, uint64
     *head = atomic_load_explicit(bucket, memory_order_acquire);
     *previous = NULL;
 
-    uint32_t next = bucket_chain_head(*head);
-    for (uint32_t steps = 0; next != NONE && steps <= counter_count(segment); steps++) {
-        if (next - 1 == index) {
+    uint32_t link = bucket_chain_head(*head);
+    for (uint32_t steps = 0; link != NONE && steps <= counter_count(segment); steps++) {
+        if (link - 1 == index) {
             return IN_CHAIN;
         }
 
-        struct counter *counter = counter_at(segment, next - 1);
+        struct counter *counter = counter_at(segment, link - 1);
         if (counter == NULL) {
             return CHAIN_CHANGED;
         }
         *previous = &counter->next;
-        next = atomic_load_explicit(&counter->next, memory_order_acquire);
+        link = atomic_load_explicit(&counter->next, memory_order_acquire);
     }
 
     atomic_thread_fence(memory_order_acquire);
@@ -543,13 +567,13 @@ bool counter_unlink(const struct segment *segment, uint32_t index) {
     for (uint32_t tries = 0; tries < CHAIN_TRIES; tries++) {
         uint64_t head;
         _Atomic uint32_t *previous;
-        int found = locate_in_chain(segment, index, &head, &previous);
-        if (found < 0) {
+        int place = locate_in_chain(segment, index, &head, &previous);
+        if (place < 0) { /* CHAIN_CHANGED */
             continue;
         }
 
         uint32_t first = bucket_chain_head(head);
-        if (found) {
+        if (place != NOT_IN_CHAIN) {
             uint32_t next =
                 atomic_load_explicit(&segment->counters[index].next, memory_order_relaxed);
             if (previous != NULL) {
@@ -559,7 +583,7 @@ bool counter_unlink(const struct segment *segment, uint32_t index) {
             }
         }
 
-        /* Always raise the version, even if a predecessor has unlinked the entry before it died,
+        /* Always raise the version, even if another process has unlinked the entry and then died,
          * because searches that passed the entry must notice. */
         if (atomic_compare_exchange_strong_explicit(
                 bucket, &head, pack_bucket_word(bucket_version(head) + 1, first),
@@ -578,23 +602,23 @@ void counter_free_name_entries(const struct segment *segment, uint32_t index) {
     uint64_t parent_id = (uint64_t)(generation - 2) << 32 | (index + 1);
 
     /* Collect the parts that still belong to this counter. */
-    uint32_t parts[NAME_PARTS_MAX];
+    uint32_t part_links[NAME_PARTS_MAX];
     uint32_t count = 0;
-    uint32_t next = atomic_load_explicit(&counter->part, memory_order_relaxed);
-    while (count < NAME_PARTS_MAX && next != NONE) {
-        const struct counter *part = counter_at(segment, next - 1);
+    uint32_t link = atomic_load_explicit(&counter->part, memory_order_relaxed);
+    while (count < NAME_PARTS_MAX && link != NONE) {
+        const struct counter *part = counter_at(segment, link - 1);
         if (part == NULL || atomic_load_explicit(&part->cap, memory_order_relaxed) != parent_id) {
-            break; /* freed by a predecessor that died, and possibly used again */
+            break; /* freed by a process that then died, and possibly used again */
         }
-        parts[count++] = next;
-        next = atomic_load_explicit(&counter_name_part(segment, next)->next, memory_order_relaxed);
+        part_links[count++] = link;
+        link = atomic_load_explicit(&counter_name_part(segment, link)->next, memory_order_relaxed);
     }
 
     /* Free the last part first, so that the links to each part stay until it is free. */
     while (count-- > 0) {
-        uint32_t use = pack_entry_state(0, ENTRY_PART);
-        if (atomic_compare_exchange_strong_explicit(&segment->counters[parts[count] - 1].use, &use,
-                                                    pack_entry_state(0, ENTRY_FREE),
+        uint32_t part_state = pack_entry_state(0, ENTRY_PART);
+        if (atomic_compare_exchange_strong_explicit(&segment->counters[part_links[count] - 1].use,
+                                                    &part_state, pack_entry_state(0, ENTRY_FREE),
                                                     memory_order_acq_rel, memory_order_relaxed)) {
             atomic_fetch_sub_explicit(&segment->header->counters_used, 1, memory_order_relaxed);
         }
@@ -602,30 +626,31 @@ void counter_free_name_entries(const struct segment *segment, uint32_t index) {
 }
 
 void counter_recover_interrupted_insert(const struct segment *segment, uint32_t victim) {
-    const uint32_t claim =
+    const uint32_t link =
         atomic_load_explicit(&segment->owners[victim].claims[0], memory_order_acquire);
-    struct counter *counter = claim == NONE ? NULL : counter_at(segment, claim - 1);
+    struct counter *counter = link == NONE ? NULL : counter_at(segment, link - 1);
     if (counter == NULL) {
         return;
     }
 
-    /* Find out whether the owner had linked the entry before it died. */
-    int found = NOT_IN_CHAIN;
+    /* Find out whether the owner had linked the entry before it died. Search again while the result
+     * is CHAIN_CHANGED, up to CHAIN_TRIES times. */
+    int place = NOT_IN_CHAIN;
     if (atomic_load_explicit(&counter->use, memory_order_acquire) ==
         pack_entry_state(victim, ENTRY_CLAIMED)) {
         uint64_t head;
         _Atomic uint32_t *previous;
         uint32_t tries = 0;
         do {
-            found = locate_in_chain(segment, claim - 1, &head, &previous);
-        } while (found < 0 && tries++ < CHAIN_TRIES);
+            place = locate_in_chain(segment, link - 1, &head, &previous);
+        } while (place < 0 && tries++ < CHAIN_TRIES);
     }
 
     /* An entry that is linked is in the table, so finish its insertion. Otherwise free it. */
-    const bool linked = found > 0;
+    const bool linked = place > 0; /* IN_CHAIN */
     uint32_t generation = atomic_load_explicit(&counter->generation, memory_order_relaxed);
     if (linked && generation % 2 != 0) {
-        mark_entry_as_inserted(counter, &generation);
+        publish_entry(counter, &generation);
     }
-    release_claimed_entries(segment, victim, linked);
+    end_claims(segment, victim, linked);
 }

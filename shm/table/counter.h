@@ -99,14 +99,20 @@ static inline bool counter_is_rate(const struct segment *segment, const struct c
 /** Finish what a dead owner was inserting if it is in its chain. Otherwise free it. */
 void counter_recover_interrupted_insert(const struct segment *segment, uint32_t victim);
 
-/** Tell the bridge that this counter needs a larger share. */
+/** Notify the bridge that this counter needs a larger share. */
 void counter_request_larger_share(const struct segment *segment, uint32_t index);
 
-/** Sets of counters in the segment: add one; find the first from `from` on, UINT32_MAX: none.
- * seq_cst: ordered with the reason why it is in the set */
+/** Sets of counters in the segment are bitmaps, in words of so many bits. */
+enum { COUNTER_BITMAP_BITS = 64 };
+#define COUNTER_BITMAP_END UINT32_MAX
+
+/** Add a counter to a set. seq_cst: ordered with the reason why it is in the set */
 static inline void counter_bitmap_add(_Atomic uint64_t *set, uint32_t index) {
-    atomic_fetch_or_explicit(&set[index / 64], UINT64_C(1) << (index % 64), memory_order_seq_cst);
+    atomic_fetch_or_explicit(&set[index / COUNTER_BITMAP_BITS],
+                             UINT64_C(1) << (index % COUNTER_BITMAP_BITS), memory_order_seq_cst);
 }
+
+/** Return the first counter of a set from index `from` on, or COUNTER_BITMAP_END. */
 uint32_t counter_bitmap_next(const struct segment *segment, const _Atomic uint64_t *set,
                              uint32_t from);
 

@@ -1,6 +1,13 @@
 /* SPDX-License-Identifier: MIT */
-/* The ring in which SMTP clients pass the outcomes of deliveries to the bridge. outcome_ring.h
- * explains why it needs neither locks nor recovery. */
+/*
+ * The ring in which SMTP clients pass the outcomes of deliveries to the bridge. Any number of
+ * processes write, and one reads. outcome_ring.h explains why it needs neither locks nor
+ * recovery.
+ *
+ * Outcomes are numbered from 1, and outcome N is in row N % OUTCOME_ROWS. A row begins with its
+ * number. So a reader that finds a lower number there knows that the writer has not finished,
+ * and one that finds a higher number knows that the row was overwritten.
+ */
 #include "shm/table/outcome_ring.h"
 
 #include "base/macros.h"
@@ -68,6 +75,7 @@ static bool unpack_row(const struct row *row, char text[OUTCOME_TEXT_BYTES], str
         .kind = row->kind, .message = row->message, .age_s = row->age_s, .flags = row->flags};
     memcpy(text, row->text, OUTCOME_TEXT_BYTES);
 
+    /* The texts are in the order of pack_row(). */
     const char **const texts[] = {&out->to.binding, &out->to.domain, &out->to.host, &out->reply};
     size_t offset = 0;
     for (size_t i = 0; i < ARRAY_SIZE(texts); i++) {
@@ -94,7 +102,9 @@ void outcome_ring_append(const struct segment *segment, const struct outcome *ou
     atomic_copy_store_row(ring->row[number % OUTCOME_ROWS], number, &row, sizeof row);
 }
 
-/* Move a cursor that is new, or that the writers have overtaken, to a row that exists. */
+/* Move a cursor that is new, or that the writers have overtaken, to a row that exists, and count
+ * the rows that it has missed.
+ * @param end  the number that the next outcome will get */
 static void catch_up(struct outcome_cursor *cursor, uint64_t end) {
     if (cursor->next == 0 || cursor->next > end) {
         cursor->next = end;

@@ -1,6 +1,14 @@
 /* SPDX-License-Identifier: MIT */
-/* The table of paces in shared memory (paces.h). The decisions are those of conf/backoff/pace.c.
- * This file loads their state, stores the results, and keeps the times. */
+/*
+ * The table of paces in shared memory. A pace slows the mail to a receiver that has replied "too
+ * fast": the streams that it holds take turns, with a gap between them (paces.h).
+ *
+ * conf/backoff/pace.c makes all decisions. This file loads the state of a pace and of a stream,
+ * calls that policy, stores the results, and turns its delays into times on clock_boot().
+ *
+ * A row (struct pace_row) is in use until the time in its `until`. Each of its words changes
+ * atomically by itself, and no lock covers two of them. The words are described in layout.h.
+ */
 #include "shm/table/paces.h"
 
 #include <stdio.h>
@@ -12,6 +20,7 @@
 #include "shm/segment/atomic_copy.h"
 
 enum {
+    PEER_BITS = 64, /* of pace_row.peers */
     /* How long a row stays after its pause. Steady mail ends even the widest gap sooner. */
     KEEP_MS = 15 * 60 * 1000,
     TURN_MAX_MS = 3 * PACE_GAP_MAX_US / 1000, /* a turn that is further away is ignored */
@@ -20,38 +29,39 @@ enum {
 };
 
 /* These three functions are relaxed, because no word of a row depends on another. */
-static uint64_t load(const _Atomic uint64_t *word) {
+static uint64_t load_word(const _Atomic uint64_t *word) {
     return atomic_load_explicit(word, memory_order_relaxed);
 }
 
-static void store(_Atomic uint64_t *word, uint64_t value) {
+static void store_word(_Atomic uint64_t *word, uint64_t value) {
     atomic_store_explicit(word, value, memory_order_relaxed);
 }
 
-static bool replace(_Atomic uint64_t *word, uint64_t before, uint64_t after) {
+static bool replace_word(_Atomic uint64_t *word, uint64_t before, uint64_t after) {
     return atomic_compare_exchange_strong_explicit(word, &before, after, memory_order_relaxed,
                                                    memory_order_relaxed);
 }
 
 /* Raise a word to at least `minimum`, and then add to it. */
-static void advance(_Atomic uint64_t *word, uint64_t minimum, uint64_t increment) {
+static void raise_and_add(_Atomic uint64_t *word, uint64_t minimum, uint64_t increment) {
     uint64_t before;
     do {
-        before = load(word);
-    } while (!replace(word, before, MAX(before, minimum) + increment));
+        before = load_word(word);
+    } while (!replace_word(word, before, MAX(before, minimum) + increment));
 }
 
+/* The stored form of struct pace. */
 union state {
     uint64_t word;
     struct pace pace;
 };
 _Static_assert(sizeof(struct pace) == sizeof(uint64_t), "the state is one word");
 
-/* Return the time until `until`, or 0 if that is more than `max_ms` away. Such a time must stop no
+/* Return the time until `end`, or 0 if that is more than `max_ms` away. Such a time must stop no
  * mail, because it is damage, or a pause that version 0.5.0 has set for all streams. */
-static uint64_t time_left(uint64_t until, uint64_t max_ms) {
+static uint64_t time_left(uint64_t end, uint64_t max_ms) {
     const uint64_t now = clock_boot();
-    return until > now && until - now <= max_ms ? until - now : 0;
+    return end > now && end - now <= max_ms ? end - now : 0;
 }
 
 /* ---- rows ---- */
@@ -79,13 +89,13 @@ struct pace_row *paces_find(const struct segment *segment, const struct pace_nam
 
     /* A pace with the same name is preferred to one that only has the same counter. */
     for (struct pace_row *row = segment->paces; row < segment->paces + PACES_MAX; row++) {
-        if (load(&row->until) <= now) {
+        if (load_word(&row->until) <= now) {
             continue;
         }
-        if (load(&row->key) == name_key) {
+        if (load_word(&row->key) == name_key) {
             return row;
         }
-        if (load(&row->counter) == counter_key) {
+        if (load_word(&row->counter) == counter_key) {
             row_of_counter = row;
         }
     }
@@ -95,7 +105,8 @@ struct pace_row *paces_find(const struct segment *segment, const struct pace_nam
 /* Find a pace, or add it. Two processes that add the same pace choose the same row, so the one that
  * loses the race finds it afterwards.
  * @return NULL: there is no table */
-static struct pace_row *find_or_add(const struct segment *segment, const struct pace_names *names) {
+static struct pace_row *find_or_add_pace(const struct segment *segment,
+                                         const struct pace_names *names) {
     struct pace_row *row = paces_find(segment, names);
     if (row != NULL || !table_is_usable(segment)) {
         return row;
@@ -106,33 +117,33 @@ static struct pace_row *find_or_add(const struct segment *segment, const struct 
     uint64_t earliest_until = UINT64_MAX;
     row = segment->paces;
     for (struct pace_row *other = row; other < segment->paces + PACES_MAX; other++) {
-        const uint64_t until = load(&other->until);
+        const uint64_t until = load_word(&other->until);
         if (until < earliest_until) {
             earliest_until = until;
             row = other;
         }
     }
 
-    /* Claim it. */
+    /* Claim the row. If another process has just taken it, that may have added the same pace. */
     const uint64_t until = clock_boot() + KEEP_MS;
-    advance(&segment->header->paces_until, until, 0);
-    if (!replace(&row->until, earliest_until, until)) {
+    raise_and_add(&segment->header->paces_until, until, 0);
+    if (!replace_word(&row->until, earliest_until, until)) {
         return paces_find(segment, names);
     }
 
-    /* Remove what the former pace has left, and name the new one. */
+    /* Remove what the former pace has left, name the new one, and give it the next id. */
     _Atomic uint64_t *const words[] = {&row->state,   &row->turn,    &row->paused,   &row->prepaid,
                                        &row->yield,   &row->refused, &row->messages, &row->refusals,
                                        &row->version, &row->peers};
     for (size_t i = 0; i < ARRAY_SIZE(words); i++) {
-        store(words[i], 0);
+        store_word(words[i], 0);
     }
     streams_free_of_pace(segment, (uint32_t)(row - segment->paces));
 
-    store(&row->key, hash_text(names->name));
-    store(&row->counter, hash_text(names->counter));
+    store_word(&row->key, hash_text(names->name));
+    store_word(&row->counter, hash_text(names->counter));
     atomic_copy_store(row->names, names, sizeof *names);
-    advance(&row->id, 0, 1);
+    raise_and_add(&row->id, 0, 1);
     return row;
 }
 
@@ -144,22 +155,24 @@ static void make_printable(char *text, size_t size) {
 bool paces_read(const struct segment *segment, uint32_t index, struct pace_entry *out) {
     const struct pace_row *row = &segment->paces[index];
     struct pace_names *names = &out->names;
-    if (!paces_may_exist(segment, 0) || !table_is_usable(segment) || load(&row->until) == 0 ||
-        load(&row->until) <= clock_boot()) {
+    /* The first test of `until` spares a row that was never used the cost of the clock. */
+    if (!paces_may_exist(segment, /* now = */ 0) || !table_is_usable(segment) ||
+        load_word(&row->until) == 0 || load_word(&row->until) <= clock_boot()) {
         return false;
     }
 
-    *out = (struct pace_entry){.pace = (union state){load(&row->state)}.pace,
-                               .index = index,
-                               .id = load(&row->id),
-                               .version = load(&row->version),
-                               .wait_ms = time_left(load(&row->turn), TURN_MAX_MS),
-                               .pause_ms = time_left(load(&row->paused), PACE_LONGEST_PAUSE_MS),
-                               .messages = (uint32_t)load(&row->messages),
-                               .refusals = (uint32_t)load(&row->refusals)};
+    *out =
+        (struct pace_entry){.pace = (union state){load_word(&row->state)}.pace,
+                            .index = index,
+                            .id = load_word(&row->id),
+                            .version = load_word(&row->version),
+                            .wait_ms = time_left(load_word(&row->turn), TURN_MAX_MS),
+                            .pause_ms = time_left(load_word(&row->paused), PACE_LONGEST_PAUSE_MS),
+                            .messages = (uint32_t)load_word(&row->messages),
+                            .refusals = (uint32_t)load_word(&row->refusals)};
 
     out->lacks_room = streams_were_full(segment);
-    out->delays_mail = pace_has_gap(&out->pace) || load(&row->paused) != 0;
+    out->delays_mail = pace_has_gap(&out->pace) || load_word(&row->paused) != 0;
 
     atomic_copy_load(names, row->names, sizeof *names);
     make_printable(names->name, sizeof names->name);
@@ -184,20 +197,24 @@ bool paces_next(const struct segment *segment, uint32_t *next, struct pace_entry
 static void raise_version(struct pace_row *row) {
     struct timespec now = {0};
     (void)timespec_get(&now, TIME_UTC);
-    advance(&row->version, (uint64_t)now.tv_sec * 1000 + (uint64_t)now.tv_nsec / 1000000, 1);
+    raise_and_add(&row->version, (uint64_t)now.tv_sec * 1000 + (uint64_t)now.tv_nsec / 1000000, 1);
 }
 
 /* ---- turns ---- */
 
+/* Return whether the caller gets the next turn before ordinary new connections. A message always
+ * does, because it holds a connection open. A stream with priority leaves one turn in each
+ * PRIORITY_CYCLE to the others. */
 static bool goes_before_connections(const struct pace_hold *hold, enum pace_use use) {
     return use == PACE_MESSAGE ||
-           (hold->goes_first && load(&hold->row->messages) % PRIORITY_CYCLE != PRIORITY_CYCLE - 1);
+           (hold->goes_first &&
+            load_word(&hold->row->messages) % PRIORITY_CYCLE != PRIORITY_CYCLE - 1);
 }
 
 uint64_t paces_wait_ms(const struct pace_hold *hold, enum pace_use use) {
     const struct pace_row *row = hold->row;
     const struct stream_state stream = stream_read(hold->stream);
-    const union state state = {load(&row->state)};
+    const union state state = {load_word(&row->state)};
 
     if (use == PACE_MESSAGE && stream.prepaid > 0) {
         return 0;
@@ -208,9 +225,9 @@ uint64_t paces_wait_ms(const struct pace_hold *hold, enum pace_use use) {
 
     /* A caller that does not go first has its turn a little later while one that does is waiting. A
      * stream with priority always yields in the turn that it leaves to others. */
-    uint64_t turn = load(&row->turn);
+    uint64_t turn = load_word(&row->turn);
     if (!goes_before_connections(hold, use)) {
-        turn += hold->goes_first ? YIELD_MS : load(&row->yield);
+        turn += hold->goes_first ? YIELD_MS : load_word(&row->yield);
     }
     const uint64_t turn_ms = time_left(turn, TURN_MAX_MS);
     return MAX(turn_ms, stream.pause_ms);
@@ -218,7 +235,7 @@ uint64_t paces_wait_ms(const struct pace_hold *hold, enum pace_use use) {
 
 void paces_note_waiter(const struct pace_hold *hold, enum pace_use use) {
     if (goes_before_connections(hold, use) && stream_read(hold->stream).pause_ms == 0) {
-        store(&hold->row->yield, YIELD_MS);
+        store_word(&hold->row->yield, YIELD_MS);
     }
 }
 
@@ -228,7 +245,7 @@ void paces_take_turn(const struct pace_hold *hold, enum pace_use use) {
     struct pace_row *row = hold->row;
     struct stream_state stream = stream_read(hold->stream);
     const bool was_paused = stream.policy.is_paused;
-    store(&row->refused, 0);
+    store_word(&row->refused, 0);
 
     /* A message that its connection has paid for takes no turn. */
     while (use == PACE_MESSAGE && stream.prepaid > 0) {
@@ -239,52 +256,55 @@ void paces_take_turn(const struct pace_hold *hold, enum pace_use use) {
         stream = stream_read(hold->stream);
     }
 
-    /* Take a turn. That of a connection also pays for its first message. */
+    /* Take a turn. That of a connection also pays for its first message, so it adds one to
+     * `prepaid`, unless that field is full. */
     union state before;
     union state after;
     struct pace_step step;
     do {
         stream = stream_read(hold->stream);
-        after.word = before.word = load(&row->state);
+        after.word = before.word = load_word(&row->state);
         step = pace_note_message(&after.pace, &stream.policy);
         stream.pause_ms = MAX(stream.pause_ms, step.pause_ms);
         stream.prepaid += use == PACE_CONNECTION && stream.prepaid < STREAM_PREPAID_MAX;
     } while (!stream_write(hold->stream, &stream));
-    (void)replace(&row->state, before.word, after.word);
+    (void)replace_word(&row->state, before.word, after.word);
 
-    advance(&row->turn, clock_boot(), step.turn_ms);
-    store(&row->yield, 0);
+    raise_and_add(&row->turn, clock_boot(), step.turn_ms);
+    store_word(&row->yield, 0);
     if (step.is_news) {
         raise_version(row);
     }
 
+    /* Count the message for the other hosts. */
     if (stream.policy.is_paused) {
         return; /* other hosts would take a probe for accepted mail */
     }
 
-    advance(&row->messages, 0, 1);
+    raise_and_add(&row->messages, 0, 1);
     /* Clear the note of a pause once all pauses are over, and a stream has recovered or the pace
      * has let go. */
-    if ((was_paused || pace_has_let_go(&after.pace)) && load(&row->paused) <= clock_boot()) {
-        store(&row->paused, 0);
+    if ((was_paused || pace_has_let_go(&after.pace)) && load_word(&row->paused) <= clock_boot()) {
+        store_word(&row->paused, 0);
     }
 }
 
 /* ---- refusals ---- */
 
-/* Store the times that follow from a refusal, and its reply. The pace keeps its other names. */
+/* After a refusal, postpone the next turn, note the end of the stream's pause, keep the row for
+ * KEEP_MS beyond that, and store the reply. No time moves back. */
 static void apply_refusal(const struct segment *segment, struct pace_row *row, const char *reply,
                           struct pace_step step) {
     const uint64_t now = clock_boot();
     if (step.pause_ms > 0) {
-        advance(&row->paused, now + step.pause_ms, 0);
+        raise_and_add(&row->paused, now + step.pause_ms, 0);
     }
-    advance(&row->turn, now + step.turn_ms, 0);
+    raise_and_add(&row->turn, now + step.turn_ms, 0);
 
-    advance(&row->until, now + step.pause_ms + KEEP_MS, 0);
-    advance(&segment->header->paces_until, now + step.pause_ms + KEEP_MS, 0);
+    raise_and_add(&row->until, now + step.pause_ms + KEEP_MS, 0);
+    raise_and_add(&segment->header->paces_until, now + step.pause_ms + KEEP_MS, 0);
 
-    atomic_copy_store(row->names + offsetof(struct pace_names, reply) / 8, reply,
+    atomic_copy_store(row->names + offsetof(struct pace_names, reply) / sizeof(uint64_t), reply,
                       CONF_REPLY_MAX + 1);
 }
 
@@ -292,8 +312,8 @@ unsigned paces_note_refusal(const struct segment *segment, const struct pace_nam
                             uint64_t stream_hash, uint64_t connection, enum pace_refusal refusal) {
     /* A message counts only once, even if several of its recipients are refused. */
     const uint64_t message_key = connection != 0 ? hash_pair(connection, stream_hash) : 0;
-    struct pace_row *row = find_or_add(segment, names);
-    if (row == NULL || (message_key != 0 && load(&row->refused) == message_key)) {
+    struct pace_row *row = find_or_add_pace(segment, names);
+    if (row == NULL || (message_key != 0 && load_word(&row->refused) == message_key)) {
         return 0;
     }
 
@@ -310,7 +330,7 @@ unsigned paces_note_refusal(const struct segment *segment, const struct pace_nam
     struct pace_step step;
     do {
         stream = stream_read(stream_row);
-        after.word = before.word = load(&row->state);
+        after.word = before.word = load_word(&row->state);
 
         if (stream.policy.rounds.sent > 0) {
             stream.pause_ms = 0; /* the stream was only waiting for this reply */
@@ -322,19 +342,19 @@ unsigned paces_note_refusal(const struct segment *segment, const struct pace_nam
         step = pace_note_refusal(&after.pace, &stream.policy, refusal);
         stream.pause_ms = MAX(stream.pause_ms, step.pause_ms);
         if (step.pause_ms > PACE_GAP_MAX_US / 1000) {
-            stream.prepaid = 0;
+            stream.prepaid = 0; /* prepaid messages would ignore the pause: paces_wait_ms() */
         }
     } while (!stream_write(stream_row, &stream));
-    (void)replace(&row->state, before.word, after.word);
+    (void)replace_word(&row->state, before.word, after.word);
 
     stream_keep(segment, stream_row, (uint32_t)stream.pause_ms);
     apply_refusal(segment, row, names->reply, step);
-    atomic_copy_store(row->names + offsetof(struct pace_names, stream) / 8, names->stream,
-                      sizeof names->stream);
+    atomic_copy_store(row->names + offsetof(struct pace_names, stream) / sizeof(uint64_t),
+                      names->stream, sizeof names->stream);
 
-    store(&row->refused, message_key);
+    store_word(&row->refused, message_key);
     if (step.is_news) {
-        advance(&row->refusals, 0, 1);
+        raise_and_add(&row->refusals, 0, 1);
         raise_version(row);
     }
 
@@ -342,13 +362,14 @@ unsigned paces_note_refusal(const struct segment *segment, const struct pace_nam
                pace_strikes_in_a_row(&after.pace.rounds));
 }
 
+/* Free the streams of a pace, and clear its gap and its times. The row stays in use. */
 static void end_row(const struct segment *segment, struct pace_row *row) {
     streams_free_of_pace(segment, (uint32_t)(row - segment->paces));
-    store(&row->state, 0);
-    store(&row->turn, 0);
-    store(&row->paused, 0);
-    store(&row->prepaid, 0);
-    store(&row->refused, 0);
+    store_word(&row->state, 0);
+    store_word(&row->turn, 0);
+    store_word(&row->paused, 0);
+    store_word(&row->prepaid, 0);
+    store_word(&row->refused, 0);
 }
 
 void paces_end(const struct segment *segment, uint32_t index) {
@@ -368,20 +389,22 @@ void paces_merge(const struct segment *segment, const struct pace_news *news, ui
     /* News without a refusal or a pause adds no row. Otherwise hosts would remind each other of a
      * pace for ever. */
     const bool is_current = news->refusals > 0 || news->pause_ms > 0;
-    struct pace_row *row = is_current ? find_or_add(segment, &names) : paces_find(segment, &names);
+    struct pace_row *row =
+        is_current ? find_or_add_pace(segment, &names) : paces_find(segment, &names);
     if (row == NULL) {
         return;
     }
 
-    const bool is_newer = news->version > load(&row->version);
-    advance(&row->version, news->version, 0);
-    if (is_newer && news->gap_us == 0) {
+    const bool is_newer = news->version > load_word(&row->version);
+    raise_and_add(&row->version, news->version, 0);
+    if (is_newer && news->gap_us == 0) { /* the pace has ended on that host */
         end_row(segment, row);
         return;
     }
 
-    if (news->messages > 0) { /* only the bridge writes this word */
-        store(&row->peers, load(&row->peers) | UINT64_C(1) << member % 64);
+    /* Note that this member sends at the pace. Only the bridge writes this word. */
+    if (news->messages > 0) {
+        store_word(&row->peers, load_word(&row->peers) | UINT64_C(1) << member % PEER_BITS);
     }
 
     union state before;
@@ -389,16 +412,16 @@ void paces_merge(const struct segment *segment, const struct pace_news *news, ui
     uint32_t wait_ms = 0;
     bool follows_peer;
     do {
-        after.word = before.word = load(&row->state);
+        after.word = before.word = load_word(&row->state);
         /* Refusals of two hosts can cross on their way, so one with an older version counts, too.
          * But it does not if an operator has ended the pace since. */
         follows_peer = is_newer || (news->refusals > 0 && before.pace.gap_us > 0);
         pace_note_peer_messages(&after.pace, news->messages);
-        after.pace.peers = (uint8_t)__builtin_popcountll(load(&row->peers));
+        after.pace.peers = (uint8_t)__builtin_popcountll(load_word(&row->peers));
         if (follows_peer) {
             wait_ms = pace_follow_peer(&after.pace, news);
         }
-    } while (!replace(&row->state, before.word, after.word));
+    } while (!replace_word(&row->state, before.word, after.word));
 
     if (follows_peer) {
         apply_refusal(segment, row, names.reply, (struct pace_step){.turn_ms = wait_ms});

@@ -47,7 +47,7 @@ void paces_take_turn(const struct pace_hold *hold, enum pace_use use);
 
 /** Note a refusal. In a full table, a new pace replaces the one that would be forgotten first.
  * @param stream_hash  the hash of its names
- * @param connection   tells connections apart, so that a message counts once; 0: unknown
+ * @param connection   identifies the connection, so that a message counts once; 0: unknown
  * @return pace_strikes_in_a_row() of the stream or of the pace, whichever is more */
 unsigned paces_note_refusal(const struct segment *segment, const struct pace_names *names,
                             uint64_t stream_hash, uint64_t connection, enum pace_refusal refusal);
@@ -75,5 +75,5 @@ bool paces_next(const struct segment *segment, uint32_t *next, struct pace_entry
 /** End a pace. Its row stays as a tombstone, which other hosts learn of. */
 void paces_end(const struct segment *segment, uint32_t index);
 
-/** Apply what the member with this index has told. */
+/** Apply what the member with this index has reported. */
 void paces_merge(const struct segment *segment, const struct pace_news *news, uint32_t member);

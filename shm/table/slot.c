@@ -1,6 +1,16 @@
 /* SPDX-License-Identifier: MIT */
-/* Acquire and release one slot, and finish these operations for an owner that has died in them.
- * slot.h has the numbered rules that comments in this file refer to. */
+/*
+ * Acquire and release one slot, and finish these operations for an owner that has died in them.
+ *
+ * An owner is a thread with a record in the segment, and `me` is the index of the caller's
+ * record. An operation must change two words, the counter's and the slot record's, and its
+ * thread can be killed between the two. So the owner first announces the operation under a
+ * sequence number (seq), and writes the tag {owner, seq} into the counter's word together with
+ * the new count. Recovery searches for that tag to find out whether the count was changed.
+ *
+ * "Rule N" in this file is one of the numbered rules in slot.h. Fields that refer to an entry,
+ * such as proof.counter and slot.link, store its index + 1, so that 0 (NONE) means no entry.
+ */
 #include "shm/table/slot.h"
 
 #include "shm/table/counter.h"
@@ -36,7 +46,8 @@ static uint32_t announce_operation(struct owner *self, uint32_t slot, enum annou
 static void mark_operation_finished(struct owner *self, uint32_t seq) {
     /* release: the slot's word was stored before. A plain store is enough, because a late ack is a
      * compare-and-swap that expects the old announcement. */
-    atomic_store_explicit(&self->announce, pack_announced_operation(seq, 0, ANNOUNCE_IDLE),
+    atomic_store_explicit(&self->announce,
+                          pack_announced_operation(seq, /* slot = */ 0, ANNOUNCE_IDLE),
                           memory_order_release);
 }
 
@@ -58,7 +69,7 @@ static void acknowledge_operation(const struct segment *segment, uint64_t tag) {
 }
 
 /* Return the place where `self` keeps its proof for the owner that this word names. */
-static struct proof *recovery_proof_entry_for(struct owner *self, uint64_t word) {
+static struct proof *proof_entry_for(struct owner *self, uint64_t word) {
     return &self->proof[counter_word_owner(word) % PROOFS];
 }
 
@@ -79,16 +90,16 @@ COLD static void replace_recovery_proof(const struct segment *segment, struct pr
  * relaxed: only this thread, or its recovery, writes here; the next CAS releases it. */
 static inline void save_recovery_proof(const struct segment *segment, uint32_t me, uint64_t word,
                                        uint32_t index) {
-    uint32_t other = counter_word_owner(word);
-    if (other == me || other == OWNER_NOBODY) { /* no proof is needed */
+    uint32_t tag_owner = counter_word_owner(word);
+    if (tag_owner == me || tag_owner == OWNER_NOBODY) { /* no proof is needed */
         return;
     }
 
-    struct proof *proof = recovery_proof_entry_for(&segment->owners[me], word);
+    struct proof *proof = proof_entry_for(&segment->owners[me], word);
     /* If the proof is of the same owner and counter, the later tag simply replaces it. */
     if (UNLIKELY(atomic_load_explicit(&proof->counter, memory_order_relaxed) != index + 1 ||
                  counter_word_owner(atomic_load_explicit(&proof->tag, memory_order_relaxed)) !=
-                     other)) {
+                     tag_owner)) {
         replace_recovery_proof(segment, proof, word, index);
     } else {
         atomic_store_explicit(&proof->tag, counter_word_tag(word), memory_order_relaxed);
@@ -120,6 +131,9 @@ static inline bool share_has_free_slot(const struct segment *segment, const stru
     /* acquire: shares that were stored before the session was extended are visible */
     uint64_t session_end =
         atomic_load_explicit(&segment->header->session_end, memory_order_acquire);
+
+    /* The reserve is safe to use, except on a host that has never had a session and so does not
+     * know what it has lent. The rest of the share needs a session. */
     if (LIKELY(count < cap_unlent_reserve(cap) &&
                (session_end != 0 || !cap_is_cluster_wide(cap)))) {
         *cover = COVER_RESERVE;
@@ -141,6 +155,8 @@ bool slot_is_available(const struct segment *segment, uint32_t index, uint32_t g
     uint64_t word = atomic_load_explicit(&counter->word, memory_order_acquire);
     uint64_t cap = atomic_load_explicit(&counter->cap, memory_order_acquire);
 
+    /* An evicted or reused entry counts as available, because an acquire would fail there with
+     * SLOTSHARE_ESTALE, and not with SLOTSHARE_FULL. */
     enum slot_cover cover;
     return result_code_of_refusal(word) != SLOTSHARE_FULL ||
            atomic_load_explicit(&counter->generation, memory_order_acquire) != generation ||
@@ -198,6 +214,8 @@ int slot_find_all_of_connection(const struct segment *segment, slotshare_slot sl
                                 uint32_t record[SLOTSHARE_COUNTERS_MAX]) {
     bool links_are_valid = slot_is_held(segment, slot);
 
+    /* Follow the links from the slot that identifies the connection, and stop at one that is out of
+     * range. NONE wraps to UINT32_MAX, so it is out of range, too. */
     record[0] = (uint32_t)slot.record;
     for (uint32_t i = 0; links_are_valid && i < slot_linked_count(slot.tag); i++) {
         /* relaxed: stored before the word */
@@ -214,17 +232,19 @@ int slot_find_all_of_connection(const struct segment *segment, slotshare_slot sl
                                         : SLOTSHARE_EDAMAGED;
 }
 
-/* Lower the count with the tag {me, seq}, and free the slot, which is RELEASING.
+/* Complete the release of a slot that is RELEASING: lower the count of its counter with the tag
+ * {me, seq}, and free the slot. The slot becomes free even if the count cannot be lowered.
+ * @param counter_out  set to the counter of the slot; NULL if its index is out of range
  * @return SLOTSHARE_OK; SLOTSHARE_EDAMAGED: the count was not positive. */
 static int finish_release(const struct segment *segment, uint32_t me, uint32_t seq,
-                          struct slot *record, struct counter **out) {
-    struct counter *counter = *out = counter_of_slot(segment, record);
+                          struct slot *record, struct counter **counter_out) {
+    struct counter *counter = *counter_out = counter_of_slot(segment, record);
     int result = SLOTSHARE_EDAMAGED;
     uint64_t word =
         counter != NULL ? atomic_load_explicit(&counter->word, memory_order_acquire) : 0;
 
-    /* A count of 0, or of an evicted counter, cannot include this slot, so the segment is
-     * damaged. */
+    /* Repeat the compare-and-swap until it succeeds; a failed one reloads `word`. A count of 0, or
+     * of an evicted counter, cannot include this slot, so the segment is damaged. */
     while (result != SLOTSHARE_OK && counter_word_count(word) != 0 &&
            counter_word_count(word) != COUNT_EVICTED) {
         save_recovery_proof(segment, me, word, (uint32_t)(counter - segment->counters));
@@ -266,7 +286,7 @@ uint64_t slot_compare_and_swap_count(const struct segment *segment, uint32_t me,
                                      struct counter *counter, uint64_t word, uint32_t count) {
     /* There is nothing to recover here, so the announcement is IDLE. It only provides a fresh
      * tag. */
-    uint32_t seq = announce_operation(&segment->owners[me], 0, ANNOUNCE_IDLE);
+    uint32_t seq = announce_operation(&segment->owners[me], /* slot = */ 0, ANNOUNCE_IDLE);
     save_recovery_proof(segment, me, word, (uint32_t)(counter - segment->counters));
 
     const uint64_t after = pack_counter_word(count, me, seq);
@@ -288,9 +308,9 @@ uint32_t slot_invalidate_acquires(const struct segment *segment, uint32_t me,
 
 /* Does a proof or an ack show this operation? Rule 4: read the proofs before the ack. */
 static bool has_recovery_proof(const struct segment *segment, uint32_t victim, uint32_t seq) {
-    uint64_t tag = pack_counter_word(0, victim, seq);
+    uint64_t tag = pack_counter_word(/* count = */ 0, victim, seq);
     for (uint32_t i = 1; i < owner_count(segment); i++) {
-        if (atomic_load_explicit(&recovery_proof_entry_for(&segment->owners[i], tag)->tag,
+        if (atomic_load_explicit(&proof_entry_for(&segment->owners[i], tag)->tag,
                                  memory_order_acquire) == tag) {
             return true;
         }
@@ -314,7 +334,7 @@ static bool operation_took_effect(const struct segment *segment, uint32_t victim
  * free. */
 static void recover_acquire(const struct segment *segment, uint32_t victim, uint32_t seq,
                             struct slot *record) {
-    struct owner *self = &segment->owners[victim];
+    struct owner *victim_record = &segment->owners[victim];
     uint64_t held = pack_slot_word(victim, seq, SLOT_HELD);
     struct counter *counter = counter_of_slot(segment, record);
 
@@ -322,18 +342,19 @@ static void recover_acquire(const struct segment *segment, uint32_t victim, uint
         operation_took_effect(segment, victim, seq, counter)) {
         atomic_store_explicit(&record->word, held, memory_order_release);
     }
-    mark_operation_finished(self, seq);
+    mark_operation_finished(victim_record, seq);
 }
 
 /* Finish a release that has claimed its slot, so that the count is lowered exactly once. */
 static void recover_release(const struct segment *segment, uint32_t victim, uint32_t seq,
                             uint32_t slot, struct slot *record) {
-    struct owner *self = &segment->owners[victim];
+    struct owner *victim_record = &segment->owners[victim];
     uint64_t word = atomic_load_explicit(&record->word, memory_order_acquire);
     struct counter *counter = counter_of_slot(segment, record);
 
     if (slot_state(word) != SLOT_RELEASING || slot_owner(word) != victim) {
-        mark_operation_finished(self, seq); /* the release had not begun, or was complete */
+        mark_operation_finished(victim_record,
+                                seq); /* the release had not begun, or was complete */
         return;
     }
 
@@ -345,24 +366,24 @@ static void recover_release(const struct segment *segment, uint32_t victim, uint
         operation_took_effect(segment, victim, seq, counter)) {
         atomic_store_explicit(&record->word, pack_slot_word(victim, seq, SLOT_FREE),
                               memory_order_release);
-        mark_operation_finished(self, seq);
+        mark_operation_finished(victim_record, seq);
         return;
     }
 
     /* Rule 5: repeat the release as the victim, with its next seq. */
-    uint32_t next_seq = announce_operation(self, slot, ANNOUNCE_RELEASE);
+    uint32_t next_seq = announce_operation(victim_record, slot, ANNOUNCE_RELEASE);
     atomic_store_explicit(&record->word, pack_slot_word(victim, next_seq, SLOT_RELEASING),
                           memory_order_release);
     (void)finish_release(segment, victim, next_seq, record, &counter);
 }
 
 void slot_recover(const struct segment *segment, uint32_t victim) {
-    struct owner *self = owner_at(segment, victim);
-    if (self == NULL) {
+    struct owner *victim_record = owner_at(segment, victim);
+    if (victim_record == NULL) {
         return;
     }
 
-    uint64_t announce = atomic_load_explicit(&self->announce, memory_order_acquire);
+    uint64_t announce = atomic_load_explicit(&victim_record->announce, memory_order_acquire);
     uint32_t seq = announced_operation_seq(announce);
     struct slot *record = slot_at(segment, announced_operation_slot(announce));
     if (announced_operation_type(announce) == ANNOUNCE_IDLE) {
@@ -370,7 +391,7 @@ void slot_recover(const struct segment *segment, uint32_t victim) {
     }
 
     if (record == NULL) {
-        mark_operation_finished(self, seq); /* damaged */
+        mark_operation_finished(victim_record, seq); /* damaged */
     } else if (announced_operation_type(announce) == ANNOUNCE_ACQUIRE) {
         recover_acquire(segment, victim, seq, record);
     } else {

@@ -1,11 +1,20 @@
 /* SPDX-License-Identifier: MIT */
-/* The set-associative table of the streams that paces hold (streams.h). A row is two words: a key,
- * which also says how long the row is in use, and the packed state of the stream. */
+/*
+ * The table of the streams that paces hold. A stream is mail with the same sender and recipient
+ * domain, among other names (shm/api/pacing.h), and is known here only by the hash of these
+ * names.
+ *
+ * The table is set-associative, like a CPU's cache: the hash selects a set of STREAM_WAYS rows,
+ * and a tag from its upper half identifies the stream there. A row is two words. Its key has
+ * that tag, the pace, and the minute in which the row becomes free by itself. Its state is the
+ * packed form of struct stream_state.
+ */
 #include "shm/table/streams.h"
 
 enum {
     ROW_FORMAT = 1,
     TAG_BITS = 29,  /* of the hash of a stream's names, in its key */
+    TAG_SHIFT = 32, /* where these bits begin in the hash */
     TIME_BITS = 36, /* of the time when a pause ends */
     MINUTE_MS = 60000,
     MINUTE_MASK = 0xffffff, /* key.until has 24 bits */
@@ -47,7 +56,7 @@ static union key load_key(const struct stream_row *row) {
     return (union key){atomic_load_explicit(&row->key, memory_order_relaxed)};
 }
 
-static bool replace(_Atomic uint64_t *word, uint64_t before, uint64_t after) {
+static bool replace_word(_Atomic uint64_t *word, uint64_t before, uint64_t after) {
     return atomic_compare_exchange_strong_explicit(word, &before, after, memory_order_relaxed,
                                                    memory_order_relaxed);
 }
@@ -77,8 +86,8 @@ struct stream_row *streams_find(const struct segment *segment, uint64_t hash, ui
     struct stream_row *const set = set_of(segment, hash);
     for (struct stream_row *row = set; row < set + STREAM_WAYS; row++) {
         const union key key = load_key(row);
-        if (key.tag == (hash >> 32 & TAG_MASK) && (pace == STREAM_ANY_PACE || key.pace == pace) &&
-            is_in_use(key)) {
+        if (key.tag == (hash >> TAG_SHIFT & TAG_MASK) &&
+            (pace == STREAM_ANY_PACE || key.pace == pace) && is_in_use(key)) {
             return row;
         }
     }
@@ -95,14 +104,14 @@ struct stream_row *streams_find_or_add(const struct segment *segment, uint64_t h
     }
 
     const union key new_key = {
-        .format = ROW_FORMAT, .tag = hash >> 32 & TAG_MASK, .pace = (uint8_t)pace};
+        .format = ROW_FORMAT, .tag = hash >> TAG_SHIFT & TAG_MASK, .pace = (uint8_t)pace};
     struct stream_row *const set = set_of(segment, hash);
     for (struct stream_row *row = set; row < set + STREAM_WAYS; row++) {
         const union key key = load_key(row);
         if (is_in_use(key)) {
             continue;
         }
-        if (!replace(&row->key, key.word, extend_key(new_key, 0).word)) {
+        if (!replace_word(&row->key, key.word, extend_key(new_key, /* pause_ms = */ 0).word)) {
             return streams_find(segment, hash, pace);
         }
 
@@ -124,7 +133,9 @@ struct stream_state stream_read(const struct stream_row *row) {
 
     return (struct stream_state){
         .policy = {.owed = state.owed,
-                   .rounds = {state.strikes, state.sent, state.unrefused},
+                   .rounds = {.strikes = state.strikes,
+                              .sent = state.sent,
+                              .unrefused = state.unrefused},
                    .is_paused = state.is_paused},
         .prepaid = state.prepaid,
         .pause_ms = state.is_paused && left_ms <= PACE_LONGEST_PAUSE_MS ? left_ms : 0,
@@ -140,7 +151,7 @@ bool stream_write(struct stream_row *row, const struct stream_state *state) {
                                 .unrefused = policy->rounds.unrefused & ROUNDS_MASK,
                                 .is_paused = policy->is_paused,
                                 .prepaid = state->prepaid & PREPAID_MASK};
-    if (!replace(&row->state, state->word, packed.word)) {
+    if (!replace_word(&row->state, state->word, packed.word)) {
         return false;
     }
 
@@ -159,12 +170,13 @@ void stream_keep(const struct segment *segment, struct stream_row *row, uint32_t
     const union key key = load_key(row);
     const union key extended = extend_key(key, pause_ms);
     if (is_in_use(key)) {
-        (void)replace(&row->key, key.word, extended.word);
+        (void)replace_word(&row->key, key.word, extended.word);
     }
 
+    /* Extend the time that streams_may_exist() checks. */
     const uint64_t last = last_minute(segment);
     if (extended.until > last) {
-        (void)replace(&segment->streams->until, last, extended.until);
+        (void)replace_word(&segment->streams->until, last, extended.until);
     }
 }
 
