@@ -1,6 +1,16 @@
 /* SPDX-License-Identifier: MIT */
-/* Choose which waiter of a counter gets the next slot, by round-robin among their bindings. See
- * fairness.h. */
+/*
+ * Choose which waiter of a counter gets the next slot, by round-robin among their bindings
+ * (fairness.h). A binding is represented by its 16-bit hash.
+ *
+ * The state is in two words, whose fields are listed below. counter.turns has the binding that
+ * was served last, and owner.wait_entry describes one sleeping waiter. A field is written by
+ * multiplying it with its unit, and read by dividing by that unit and taking the remainder. The
+ * binding is the lowest field of both words, so `word % FAIRNESS_BINDINGS` reads it.
+ *
+ * Waiters sleep on the counter's futex with a bit set (FUTEX_WAIT_BITSET). So a release can wake
+ * the chosen waiter by its bit, together with the few others that have the same one.
+ */
 #include "shm/wait/fairness.h"
 
 #include "conf/base/hash.h"
@@ -8,7 +18,7 @@
 /* counter.turns: {MIXED:1, TARGETED:1, zero:4, step:10, the binding that had the last turn:16} */
 #define MIXED (UINT32_C(1) << 31)    /* waiters of different bindings are present */
 #define TARGETED (UINT32_C(1) << 30) /* the wake-up at `step` is meant for one chosen waiter */
-enum { STEPS = 1 << 10 };
+enum { STEPS = 1 << 10, STEP_UNIT = FAIRNESS_BINDINGS };
 
 /* owner.wait_entry: {WAIT_ENTRY_SET:1, zero:9, number of its futex bit:5, FAIRNESS_PRIORITY:1,
  * binding:16}; 0: none */
@@ -20,8 +30,10 @@ uint32_t fairness_hash_binding(const char *binding) {
 }
 
 uint32_t fairness_add_waiter(struct counter *counter, struct owner *owner, uint32_t binding,
-                             uint32_t bit) {
+                             uint32_t round_bit) {
     uint32_t turns = atomic_load_explicit(&counter->turns, memory_order_relaxed);
+
+    /* Any binding but the one that was served last switches the round-robin on. */
     if (!(turns & MIXED) && turns % FAIRNESS_BINDINGS != binding) {
         turns = atomic_fetch_or_explicit(&counter->turns, MIXED, memory_order_relaxed) | MIXED;
     }
@@ -30,7 +42,7 @@ uint32_t fairness_add_waiter(struct counter *counter, struct owner *owner, uint3
      * round. So a wake-up for this waiter disturbs few others. */
     const uint32_t bit_number = turns & MIXED
                                     ? (uint32_t)((uintptr_t)owner / sizeof *owner % FUTEX_BITS)
-                                    : (uint32_t)__builtin_ctz(bit);
+                                    : (uint32_t)__builtin_ctz(round_bit);
     atomic_store_explicit(&owner->wait_entry,
                           WAIT_ENTRY_SET | bit_number * FUTEX_BIT_UNIT | binding,
                           memory_order_relaxed);
@@ -66,7 +78,8 @@ struct ranked_waiter {
 
 /* Find the waiter that is next: that of the nearest binding, and of those the one that has waited
  * longest. next->owner is NULL if there is none.
- * @return whether there are waiters of other bindings, too */
+ * @return whether the round-robin must stay on, because waiters of other bindings are present, or
+ * priority applies */
 static bool find_next_waiter(const struct segment *segment, uint32_t index, enum priority_turn turn,
                              uint32_t last_binding, struct ranked_waiter *next) {
     bool mixed = turn != PRIORITY_ANYBODY;
@@ -80,8 +93,10 @@ static bool find_next_waiter(const struct segment *segment, uint32_t index, enum
         }
 
         const struct ranked_waiter candidate = {
-            owner, wait_entry, fairness_distance(last_binding, wait_entry % FAIRNESS_BINDINGS),
-            atomic_load_explicit(&owner->waits_since, memory_order_relaxed)};
+            .owner = owner,
+            .wait_entry = wait_entry,
+            .distance = fairness_distance(last_binding, wait_entry % FAIRNESS_BINDINGS),
+            .since = atomic_load_explicit(&owner->waits_since, memory_order_relaxed)};
         mixed = mixed || (next->owner != NULL && candidate.distance != next->distance);
 
         if (next->owner == NULL || candidate.distance < next->distance ||
@@ -114,6 +129,8 @@ uint32_t fairness_choose_waiter(const struct segment *segment, struct counter *c
         return 0;
     }
 
+    /* Record whose turn it was, in the round-robin that it belongs to. This also clears TARGETED
+     * and the step. */
     const uint32_t binding = next.wait_entry % FAIRNESS_BINDINGS;
     if (is_priority_turn) {
         priority_set_last_served_binding(counter, binding);
@@ -123,11 +140,11 @@ uint32_t fairness_choose_waiter(const struct segment *segment, struct counter *c
                           memory_order_relaxed);
 
     *wrapped = binding <= last_binding;
-    return UINT32_C(1) << next.wait_entry / FUTEX_BIT_UNIT % FUTEX_BITS;
+    return UINT32_C(1) << (next.wait_entry / FUTEX_BIT_UNIT % FUTEX_BITS);
 }
 
 void fairness_mark_targeted_wakeup(struct counter *counter, uint32_t step) {
-    atomic_fetch_or_explicit(&counter->turns, TARGETED | step % STEPS * FAIRNESS_BINDINGS,
+    atomic_fetch_or_explicit(&counter->turns, TARGETED | step % STEPS * STEP_UNIT,
                              memory_order_relaxed);
 }
 
@@ -139,5 +156,5 @@ void fairness_unmark_targeted_wakeup(struct counter *counter) {
 
 bool fairness_wakeup_is_targeted(const struct counter *counter, uint32_t step) {
     const uint32_t turns = atomic_load_explicit(&counter->turns, memory_order_relaxed);
-    return turns & TARGETED && turns / FAIRNESS_BINDINGS % STEPS == step % STEPS;
+    return turns & TARGETED && turns / STEP_UNIT % STEPS == step % STEPS;
 }

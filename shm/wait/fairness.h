@@ -32,11 +32,11 @@ static inline uint32_t fairness_distance(uint32_t last, uint32_t binding) {
 /**
  * Publish a wait entry before sleeping. owner->waiting names the counter.
  * @param binding  its hash, with or without FAIRNESS_PRIORITY
- * @param bit  of the futex, for its round
+ * @param round_bit  the futex bit of the round in which it has its turn
  * @return the bit to sleep with. While bindings are mixed, few other waiters have it.
  */
 uint32_t fairness_add_waiter(struct counter *counter, struct owner *owner, uint32_t binding,
-                             uint32_t bit);
+                             uint32_t round_bit);
 
 /** Remove the wait entry after sleeping. @return true: a release has chosen this waiter */
 bool fairness_remove_waiter(struct owner *owner);

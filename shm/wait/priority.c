@@ -1,6 +1,15 @@
 /* SPDX-License-Identifier: MIT */
-/* The note with which priority callers keep the free slots of a counter for themselves
- * (priority.h). Pure functions compute its next state, and loops of compare-and-swap store it. */
+/*
+ * Let priority callers go first at a counter, without starving the others (priority.h). A caller
+ * is `listed` if the option `first` lists its binding, and otherwise it is ordinary.
+ *
+ * All state is in one word, counter.first. PRIORITY_WAITS keeps free slots for priority callers.
+ * While ORDINARY_WAITS is set, too, the word counts a streak of priority callers that were
+ * served. After three of them, the next slot is for an ordinary caller, which ends the streak.
+ * The time in the word makes all this a lease, which only the callers that have the turn renew.
+ *
+ * Pure functions compute the next state, and loops of compare-and-swap store it.
+ */
 #include "shm/wait/priority.h"
 
 #include "conf/ruleset/ruleset.h"
@@ -20,11 +29,14 @@ enum {
 };
 _Static_assert(4 * STREAK_UNIT == 1 << TIME_SHIFT, "the fields have no gaps");
 
+/* Return the word with the present time in its time field, which renews the lease. */
 static uint32_t stamp_with_current_time(uint32_t word) {
     return (uint32_t)(clock_coarse() / TIME_UNIT_MS) << TIME_SHIFT | word % (1u << TIME_SHIFT);
 }
 
-static uint32_t priority_state_age_ms(uint32_t word) {
+/* Return how long ago the lease was renewed. The time is the highest field, so the subtraction
+ * wraps with it. */
+static uint32_t state_age_ms(uint32_t word) {
     return ((stamp_with_current_time(word) - word) >> TIME_SHIFT) * TIME_UNIT_MS;
 }
 
@@ -45,7 +57,7 @@ bool priority_lists_binding(const struct segment *segment, uint32_t index, const
 
 enum priority_turn priority_whose_turn(const struct counter *counter) {
     const uint32_t word = priority_load_state(counter);
-    if (!(word & PRIORITY_WAITS) || priority_state_age_ms(word) >= PRIORITY_MS) {
+    if (!(word & PRIORITY_WAITS) || state_age_ms(word) >= PRIORITY_MS) {
         return PRIORITY_ANYBODY;
     }
     return is_turn_of_ordinary_callers(word) ? PRIORITY_OTHERS : PRIORITY_LISTED;
@@ -53,12 +65,13 @@ enum priority_turn priority_whose_turn(const struct counter *counter) {
 
 bool priority_caller_is_waiting(const struct counter *counter) {
     const uint32_t word = priority_load_state(counter);
-    return word & PRIORITY_WAITS && priority_state_age_ms(word) < WANTED_MS;
+    return word & PRIORITY_WAITS && state_age_ms(word) < WANTED_MS;
 }
 
 /* ---- the next state ---- */
 
-/* Only the callers that have the turn renew the lease. So if it has lapsed, they are gone.
+/* Only the callers that have the turn renew the lease. So if it lapses during the turn of the
+ * ordinary callers, they are gone, and the turn returns to the priority callers.
  * @param has_lapsed  the lease is older than PRIORITY_MS */
 static uint32_t state_after_priority_refusal(uint32_t word, bool has_lapsed) {
     uint32_t kept_bits = UINT32_MAX;
@@ -73,8 +86,10 @@ static uint32_t state_after_priority_refusal(uint32_t word, bool has_lapsed) {
     return stamp_with_current_time(word | PRIORITY_WAITS);
 }
 
+/* An ordinary caller renews the lease during its own turn. Otherwise it notes that it waits,
+ * which lets the streak grow. */
 static uint32_t state_after_ordinary_refusal(uint32_t word) {
-    const bool priority_caller_is_gone = priority_state_age_ms(word) >= WANTED_MS;
+    const bool priority_caller_is_gone = state_age_ms(word) >= WANTED_MS;
     const uint32_t kept_bits = priority_caller_is_gone ? ~(uint32_t)PRIORITY_WAITS : UINT32_MAX;
     word &= kept_bits;
     if (word == 0) {
@@ -87,8 +102,8 @@ static uint32_t state_after_ordinary_refusal(uint32_t word) {
     return word | ORDINARY_WAITS;
 }
 
-static uint32_t priority_state_after_refusal(uint32_t word, bool listed) {
-    const bool has_lapsed = priority_state_age_ms(word) >= PRIORITY_MS;
+static uint32_t state_after_refusal(uint32_t word, bool listed) {
+    const bool has_lapsed = state_age_ms(word) >= PRIORITY_MS;
     if (listed) {
         return state_after_priority_refusal(word, has_lapsed);
     }
@@ -113,7 +128,7 @@ static uint32_t state_after_priority_acquire(uint32_t word, bool more_are_waitin
 
 /* An ordinary caller that is served ends the streak. */
 static uint32_t state_after_ordinary_acquire(uint32_t word) {
-    if (!(word & PRIORITY_WAITS) || priority_state_age_ms(word) >= WANTED_MS) {
+    if (!(word & PRIORITY_WAITS) || state_age_ms(word) >= WANTED_MS) {
         return 0;
     }
 
@@ -124,17 +139,19 @@ static uint32_t state_after_ordinary_acquire(uint32_t word) {
     return without_streak;
 }
 
-static uint32_t priority_state_after_acquire(uint32_t word, bool listed, bool more) {
+static uint32_t state_after_acquire(uint32_t word, bool listed, bool more_are_waiting) {
     if (listed) {
-        return state_after_priority_acquire(word, more);
+        return state_after_priority_acquire(word, more_are_waiting);
     }
     return state_after_ordinary_acquire(word);
 }
 
 /* ---- storing it ---- */
 
-/* Replace the state, unless it is `next` already.
- * @return false: it has changed meanwhile, and *word is the new state */
+/* Replace the state *word by `next`, unless they are equal. The loops below have no body,
+ * because they only repeat this call, with `next` computed from the new *word, until it succeeds
+ * or there is nothing left to change.
+ * @return false: the state has changed meanwhile, and *word is the new one */
 static bool swap_priority_state(struct counter *counter, uint32_t *word, uint32_t next) {
     return next == *word ||
            atomic_compare_exchange_weak_explicit(&counter->first, word, next, memory_order_relaxed,
@@ -145,25 +162,25 @@ static bool swap_priority_state(struct counter *counter, uint32_t *word, uint32_
 void priority_note_refused(struct counter *counter, bool listed) {
     for (uint32_t word = priority_load_state(counter);
          (listed || word != 0) &&
-         !swap_priority_state(counter, &word, priority_state_after_refusal(word, listed));) {
+         !swap_priority_state(counter, &word, state_after_refusal(word, listed));) {
     }
 }
 
 /* Other callers of the same kind that still wait set the cleared bits again at their next try. An
  * ordinary caller has something to take back only while it has the turn. */
-void priority_withdraw_waiter(struct counter *counter, bool listed, bool more) {
-    const uint32_t cleared_bits = !listed ? STREAK_FULL | ORDINARY_WAITS
-                                  : more  ? 0
-                                          : PRIORITY_WAITS;
+void priority_withdraw_waiter(struct counter *counter, bool listed, bool more_are_waiting) {
+    const uint32_t cleared_bits = !listed            ? STREAK_FULL | ORDINARY_WAITS
+                                  : more_are_waiting ? 0
+                                                     : PRIORITY_WAITS;
     for (uint32_t word = priority_load_state(counter);
          (listed || is_turn_of_ordinary_callers(word)) &&
          !swap_priority_state(counter, &word, word & ~cleared_bits);) {
     }
 }
 
-void priority_note_served(struct counter *counter, bool listed, bool more) {
-    for (uint32_t word = priority_load_state(counter);
-         !swap_priority_state(counter, &word, priority_state_after_acquire(word, listed, more));) {
+void priority_note_served(struct counter *counter, bool listed, bool more_are_waiting) {
+    for (uint32_t word = priority_load_state(counter); !swap_priority_state(
+             counter, &word, state_after_acquire(word, listed, more_are_waiting));) {
     }
 }
 
@@ -171,6 +188,7 @@ uint32_t priority_last_served_binding(const struct counter *counter) {
     return priority_load_state(counter) % FAIRNESS_BINDINGS;
 }
 
+/* Replace the lowest field. A state of 0 stays 0, so that acquires stay on their fast path. */
 void priority_set_last_served_binding(struct counter *counter, uint32_t binding) {
     for (uint32_t word = priority_load_state(counter);
          word != 0 &&

@@ -36,12 +36,12 @@ static inline bool priority_must_yield(enum priority_turn turn, bool listed) {
 /** Note that a caller was refused. */
 void priority_note_refused(struct counter *counter, bool listed);
 
-/** Take back the note of a caller that now waits for another limit. more: as in
+/** Take back the note of a caller that now waits for another limit. more_are_waiting: as in
  * priority_note_served() */
-void priority_withdraw_waiter(struct counter *counter, bool listed, bool more);
+void priority_withdraw_waiter(struct counter *counter, bool listed, bool more_are_waiting);
 
-/** Note that a caller has its slot. more: further priority callers wait */
-void priority_note_served(struct counter *counter, bool listed, bool more);
+/** Note that a caller has its slot. more_are_waiting: further priority callers wait */
+void priority_note_served(struct counter *counter, bool listed, bool more_are_waiting);
 
 /** Return whether a priority caller was refused within the last second, and has no slot yet. */
 bool priority_caller_is_waiting(const struct counter *counter);

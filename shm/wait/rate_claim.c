@@ -1,6 +1,15 @@
-/* The claim with which a large message keeps capacity of a rate limit from small ones. See
- * rate_claim.h. */
 /* SPDX-License-Identifier: MIT */
+/*
+ * Let a large message claim the capacity of a rate limit, so that small ones cannot starve it
+ * (rate_claim.h).
+ *
+ * A claim is one word in the counter, with its size and the time when it was last renewed. The
+ * word does not name its caller. Instead, the caller keeps a copy in its struct rate_claim, and
+ * owns the claim as long as the counter has that very word.
+ *
+ * A message has a main claim on the rate limit that it waits for, and can have extra claims
+ * (rate_claim.also) on its other rate limits.
+ */
 #include "shm/wait/rate_claim.h"
 
 #include "base/macros.h"
@@ -10,10 +19,11 @@ enum {
     TIME_SHIFT = 20,
     TIME_UNIT_MS = 16, /* so the time repeats after 65 s. An old word is cleared when it is seen */
     SLACK_MS = 50,     /* a caller that comes this much late was not passed by others */
+    FAILED_AFTER_WINDOWS = 3, /* a claim that has not succeeded after so many windows has failed */
 };
 _Static_assert(CONF_RATE_MAX < 1 << TIME_SHIFT, "a count fits");
 
-static uint32_t make_claim_word(uint32_t count) {
+static uint32_t pack_claim_word(uint32_t count) {
     return (uint32_t)(clock_coarse() / TIME_UNIT_MS) << TIME_SHIFT | count;
 }
 
@@ -29,7 +39,8 @@ static uint32_t claimed_capacity_in_word(uint32_t word) {
         return 0;
     }
 
-    const uint32_t age_ms = ((make_claim_word(count) - word) >> TIME_SHIFT) * TIME_UNIT_MS;
+    /* The time is the highest field, so the subtraction wraps with it. */
+    const uint32_t age_ms = ((pack_claim_word(count) - word) >> TIME_SHIFT) * TIME_UNIT_MS;
     return age_ms < RATE_CLAIM_MS ? count : 0;
 }
 
@@ -37,7 +48,7 @@ uint32_t rate_claim_capacity(const struct counter *counter) {
     return claimed_capacity_in_word(atomic_load_explicit(&counter->yield, memory_order_relaxed));
 }
 
-/* Return the index of the further claim on this counter; RATE_EXTRA_CLAIMS_MAX: there is none. */
+/* Return the index of the extra claim on this counter; RATE_EXTRA_CLAIMS_MAX: there is none. */
 static uint32_t find_extra_claim(const struct rate_claim *claim, const struct counter *counter) {
     uint32_t i;
     for (i = 0; i < RATE_EXTRA_CLAIMS_MAX; i++) {
@@ -90,7 +101,9 @@ void rate_claim_end(struct rate_claim *claim) {
     claim->counter = NULL;
 }
 
-/* Make `claim` describe this message. @return true: it is a new message */
+/* Make `claim` describe the message of `count` events that this counter has refused. If it
+ * describes another message, or has expired, its claims end and it starts afresh.
+ * @return true: it has started afresh */
 static bool bind_claim_to_message(struct rate_claim *claim, struct counter *counter, uint32_t count,
                                   uint64_t now) {
     const uint32_t extra = find_extra_claim(claim, counter);
@@ -98,7 +111,8 @@ static bool bind_claim_to_message(struct rate_claim *claim, struct counter *coun
         /* The message keeps all its claims, but now waits for another one of those limits. So that
          * claim changes places with the main one. */
         const uint32_t word = claim->also[extra].word;
-        claim->also[extra] = (struct rate_claim_word){claim->counter, claim->word};
+        claim->also[extra] =
+            (struct rate_claim_word){.counter = claim->counter, .word = claim->word};
         claim->counter = counter;
         claim->word = word;
         claim->due = now;
@@ -116,14 +130,15 @@ static bool bind_claim_to_message(struct rate_claim *claim, struct counter *coun
 /* Replace the caller's claim `old_word`, or make one if the counter has none.
  * @return the new word; 0: another caller has a claim */
 static uint32_t make_or_renew_claim(struct counter *counter, uint32_t old_word, uint32_t count) {
-    const uint32_t word = make_claim_word(count);
+    const uint32_t word = pack_claim_word(count);
     if (swap_claim_word(counter, old_word, word)) {
         return word;
     }
     return swap_claim_word(counter, 0, word) ? word : 0;
 }
 
-static void publish_rate_claim(struct rate_claim *claim) {
+/* Make or renew the claim on the counter that the message waits for. */
+static void store_main_claim(struct rate_claim *claim) {
     claim->word = make_or_renew_claim(claim->counter, claim->word, claim->count);
 }
 
@@ -143,7 +158,8 @@ void rate_claim_on_further_counter(struct rate_claim *claim, struct counter *cou
         return;
     }
     claim->also[extra] = (struct rate_claim_word){
-        counter, make_or_renew_claim(counter, claim->also[extra].word, claim->count)};
+        .counter = counter,
+        .word = make_or_renew_claim(counter, claim->also[extra].word, claim->count)};
 }
 
 void rate_claim_immediately(struct rate_claim *claim, struct counter *counter, uint32_t count) {
@@ -152,12 +168,13 @@ void rate_claim_immediately(struct rate_claim *claim, struct counter *counter, u
     claim->expires = now + RATE_CLAIM_MS;
 
     (void)rate_claim_capacity_of_others(counter, claim); /* clears a lapsed claim */
-    publish_rate_claim(claim);
+    store_main_claim(claim);
 }
 
 /* Withdraw the claim, and make the next one in half a window to a whole window. The longer the
  * message has waited, the sooner it claims again. */
 static void postpone_claim(struct rate_claim *claim, uint64_t window_ms, uint64_t now) {
+    /* extra_ms is half a window for a new message, and tends to 0 as the message grows older. */
     const uint64_t half_window_ms = window_ms / 2;
     const uint64_t extra_ms = half_window_ms * window_ms / (window_ms + now - claim->since + 1);
     const uint64_t next_due = now + half_window_ms + extra_ms;
@@ -179,7 +196,7 @@ void rate_claim_on_refusal(struct rate_claim *claim, struct counter *counter, ui
     /* It takes one window to get the share from other nodes, and one until it is free here. A claim
      * can still fail, because another node can have one, too, and because callers of an earlier
      * version ignore claims. */
-    const bool has_failed = now > claim->due + 3 * window_ms + RATE_CLAIM_MS;
+    const bool has_failed = now > claim->due + FAILED_AFTER_WINDOWS * window_ms + RATE_CLAIM_MS;
     if (has_failed || rate_claim_capacity_of_others(counter, claim) > 0) {
         postpone_claim(claim, window_ms, now);
         return;
@@ -191,6 +208,6 @@ void rate_claim_on_refusal(struct rate_claim *claim, struct counter *counter, ui
     /* While a limit of connections has freed no slot, the message could not use the capacity. */
     const bool lacks_connection = turnover != 0 && turnover == claim->turnover;
     if (claim->word != 0 || !lacks_connection) {
-        publish_rate_claim(claim);
+        store_main_claim(claim);
     }
 }

@@ -1,6 +1,16 @@
 /* SPDX-License-Identifier: MIT */
-/* Sleep on the futex of a counter, and wake its waiters in a fair order (wait.h). The futexes that
- * wake queues and the bridge are here, too. */
+/*
+ * Sleep on the futex of a counter, and wake its waiters in a fair order. wait.h describes that
+ * order, and why no wake-up is lost.
+ *
+ * The futex word, counter.wait, has three fields. Its flags (WAIT_...) say who wants a wake-up.
+ * Its step advances with each wake-up, so that a waiter notices a release that came before it
+ * fell asleep. Its round orders the waiters: each one sleeps with the futex bit of the round in
+ * which it has its turn (FUTEX_WAIT_BITSET), so that a release can wake a waiter of one
+ * particular round. A `value` in this file is a copy of that word.
+ *
+ * The two other futexes of the segment are at the end: one wakes the queues, and one the bridge.
+ */
 #include "shm/wait/wait.h"
 
 #include <limits.h>
@@ -15,11 +25,11 @@
 
 /* counter.wait: {step:19, round:8, flags:5}. Each wake-up adds a step. */
 enum {
-    ROUND = 32, /* the unit of the round */
+    ROUND_UNIT = 32,
     ROUNDS = 256,
-    STEP = ROUND * ROUNDS, /* the unit of the step */
-    QUEUE_BITS = WAIT_QUEUES | WAIT_NEXT,
-    ALL_BITS = ROUND - 1,
+    STEP_UNIT = ROUND_UNIT * ROUNDS,
+    QUEUE_FLAGS = WAIT_QUEUES | WAIT_NEXT,
+    ALL_FLAGS = ROUND_UNIT - 1,
     FUTEX_BITS = 32, /* in the set of a ..._BITSET operation */
 };
 
@@ -37,19 +47,21 @@ enum { FUTEX_CALL = sizeof(time_t) > 4 ? SYS_futex_time64 : SYS_futex };
 enum { FUTEX_CALL = SYS_futex };
 #endif
 
-/* @param bits  with a ..._BITSET operation: only for those sleepers that have one of these bits */
+/* Call futex(2).
+ * @param bits  with a ..._BITSET operation: only for those sleepers that have one of these bits */
 static long futex(_Atomic uint32_t *word, int operation, uint32_t value,
                   const struct timespec *timeout, uint32_t bits) {
     return syscall(FUTEX_CALL, word, operation, value, timeout, NULL, bits);
 }
 
 static uint32_t waiter_round_number(uint32_t value) {
-    return value / ROUND % ROUNDS;
+    return value / ROUND_UNIT % ROUNDS;
 }
 
-/* Compare only the steps. The difference is signed, because they wrap. */
+/* Compare only the steps, by setting all lower bits in both words. The difference is signed,
+ * because the steps wrap. */
 bool wait_slot_was_released_since(uint32_t before, uint32_t now) {
-    return (int32_t)((now | (STEP - 1)) - (before | (STEP - 1))) > 0;
+    return (int32_t)((now | (STEP_UNIT - 1)) - (before | (STEP_UNIT - 1))) > 0;
 }
 
 /* Return the futex bit of waiters that have their turn so many rounds after the one in `value`. */
@@ -59,8 +71,8 @@ static uint32_t futex_bit_for_round(uint32_t value, uint32_t rounds) {
 
 /* Return whether the thread's last turn was at this counter, but not in the present round. */
 static bool was_served_in_earlier_round(const struct counter *counter, uint32_t value,
-                                        const struct wait_pass *last) {
-    return last->counter == counter && last->round != waiter_round_number(value);
+                                        const struct wait_pass *pass) {
+    return pass->counter == counter && pass->round != waiter_round_number(value);
 }
 
 /* Return CLOCK_MONOTONIC in quarters of a millisecond. */
@@ -77,8 +89,8 @@ static struct timespec to_timespec(uint64_t quarters) {
                                  (long)(quarters % QUARTERS_PER_S) * NS_PER_MS / QUARTERS_PER_MS};
 }
 
-uint32_t wait_register(struct counter *counter, uint32_t bit) {
-    uint32_t value = atomic_fetch_or_explicit(&counter->wait, bit, memory_order_seq_cst) | bit;
+uint32_t wait_register(struct counter *counter, uint32_t flag) {
+    uint32_t value = atomic_fetch_or_explicit(&counter->wait, flag, memory_order_seq_cst) | flag;
 
     /* The caller now reads the count, with acquire. That load must not come before this fence. */
     atomic_thread_fence(memory_order_seq_cst);
@@ -86,7 +98,8 @@ uint32_t wait_register(struct counter *counter, uint32_t bit) {
 }
 
 void wait_cancel_claim_of_next_slot(struct counter *counter, uint32_t since) {
-    /* relaxed: affects only the order of waiters */
+    /* Retry until the flag is cleared, or a release has consumed it. relaxed: affects only the
+     * order of waiters */
     uint32_t value = atomic_load_explicit(&counter->wait, memory_order_relaxed);
     while (!wait_slot_was_released_since(since, value) &&
            !atomic_compare_exchange_weak_explicit(&counter->wait, &value,
@@ -106,11 +119,12 @@ static void leave_slot_for_nonblocking_caller(struct counter *counter, const str
     }
 
     const uint64_t now = now_in_quarter_ms();
-    const uint32_t releases = (value - turn->first) / STEP;
+    const uint32_t releases = (value - turn->first) / STEP_UNIT;
     const uint64_t between_releases = (now - turn->since) / (releases != 0 ? releases : 1);
+    /* counter.expected has only the last 16 bits of a time, so take the signed difference. */
     const int16_t until_retry = (int16_t)(retry_at - (uint16_t)now);
 
-    /* relaxed: only decides which waiter pauses */
+    /* Only the waiter that clears the announcement pauses. relaxed: this decides nothing else */
     if (until_retry > 0 && (uint64_t)until_retry <= between_releases &&
         atomic_compare_exchange_strong_explicit(&counter->expected, &retry_at, 0,
                                                 memory_order_relaxed, memory_order_relaxed)) {
@@ -119,7 +133,7 @@ static void leave_slot_for_nonblocking_caller(struct counter *counter, const str
     }
 }
 
-bool wait_sleep(struct counter *counter, uint32_t *value, const struct wait_pass *last,
+bool wait_sleep(struct counter *counter, uint32_t *value, const struct wait_pass *pass,
                 struct wait_turn *turn, uint64_t timeout_ms) {
     const uint64_t now = now_in_quarter_ms();
     const struct timespec deadline = to_timespec(now + timeout_ms * QUARTERS_PER_MS);
@@ -128,21 +142,21 @@ bool wait_sleep(struct counter *counter, uint32_t *value, const struct wait_pass
      * one, and otherwise the next. */
     if (turn->bit == 0) {
         *turn = (struct wait_turn){
-            .bit = futex_bit_for_round(*value, !was_served_in_earlier_round(counter, *value, last)),
+            .bit = futex_bit_for_round(*value, !was_served_in_earlier_round(counter, *value, pass)),
             .first = *value,
             .since = now};
     }
 
-    struct owner *owner = last->owner;
+    struct owner *owner = pass->owner;
     const uint32_t bit =
-        owner != NULL ? fairness_add_waiter(counter, owner, last->binding, turn->bit) : turn->bit;
+        owner != NULL ? fairness_add_waiter(counter, owner, pass->binding, turn->bit) : turn->bit;
     const bool woken = futex(&counter->wait, FUTEX_WAIT_BITSET, *value, &deadline, bit) == 0;
     const bool chosen = owner != NULL && fairness_remove_waiter(owner);
 
     /* A wake-up that is meant for one chosen waiter also reaches others with the same futex bit,
      * and these must ignore it. relaxed: affects only the order of waiters */
     const uint32_t after = atomic_load_explicit(&counter->wait, memory_order_relaxed);
-    if (!chosen && (!woken || fairness_wakeup_is_targeted(counter, after / STEP))) {
+    if (!chosen && (!woken || fairness_wakeup_is_targeted(counter, after / STEP_UNIT))) {
         return false;
     }
 
@@ -153,7 +167,7 @@ bool wait_sleep(struct counter *counter, uint32_t *value, const struct wait_pass
 
 /* Is the next released slot for a queue? */
 static bool next_slot_is_for_queue(uint32_t value) {
-    return (value & QUEUE_BITS) == QUEUE_BITS;
+    return (value & QUEUE_FLAGS) == QUEUE_FLAGS;
 }
 
 /* Clear these flags of the futex, and advance its step. This changes nothing if none is set.
@@ -169,9 +183,10 @@ static uint32_t clear_wake_flags(struct counter *counter, uint32_t flags, uint32
             break;
         }
 
-        /* Rounds count turns of sleepers. If only queues wait, each release starts a round. */
-        next = (value & ~(next_slot_is_for_queue(value) ? flags & ~kept_for_queue : flags)) + STEP +
-               (value & WAIT_SLEEPERS ? 0 : ROUND);
+        /* Clear the flags, add a step, and perhaps add a round. Rounds count turns of sleepers, so
+         * if only queues wait, each release starts a round. */
+        next = (value & ~(next_slot_is_for_queue(value) ? flags & ~kept_for_queue : flags)) +
+               STEP_UNIT + (value & WAIT_SLEEPERS ? 0 : ROUND_UNIT);
     } while (!atomic_compare_exchange_weak_explicit(&counter->wait, &value, next,
                                                     memory_order_seq_cst, memory_order_seq_cst));
     return value;
@@ -181,7 +196,7 @@ static uint32_t clear_wake_flags(struct counter *counter, uint32_t flags, uint32
  * @param value  the word before its flags were cleared
  * @return false: there is no sleeper */
 static bool wake_next_waiter(struct counter *counter, uint32_t value) {
-    uint32_t next_round_bit = futex_bit_for_round(value, 1);
+    uint32_t next_round_bit = futex_bit_for_round(value, /* rounds = */ 1);
     fairness_unmark_targeted_wakeup(counter);
     if (futex(&counter->wait, FUTEX_WAKE_BITSET, 1, NULL, ~next_round_bit) > 0) {
         return true;
@@ -189,7 +204,7 @@ static bool wake_next_waiter(struct counter *counter, uint32_t value) {
 
     /* The round is over. relaxed: affects only the order of waiters. A carry into the step does no
      * harm, because a wake-up follows. */
-    atomic_fetch_add_explicit(&counter->wait, ROUND, memory_order_relaxed);
+    atomic_fetch_add_explicit(&counter->wait, ROUND_UNIT, memory_order_relaxed);
     return futex(&counter->wait, FUTEX_WAKE_BITSET, 1, NULL, next_round_bit) > 0;
 }
 
@@ -205,16 +220,18 @@ static bool wake_next_binding(const struct segment *segment, struct counter *cou
 
     /* One more step, so that the waiter does not fall asleep after the wake-up. release: if that
      * keeps it awake, it sees that its wait entry is gone. */
-    const uint32_t increment = STEP + (wrapped ? ROUND : 0);
+    const uint32_t increment = STEP_UNIT + (wrapped ? ROUND_UNIT : 0);
     fairness_mark_targeted_wakeup(
         counter,
         (atomic_fetch_add_explicit(&counter->wait, increment, memory_order_release) + increment) /
-            STEP);
+            STEP_UNIT);
     return futex(&counter->wait, FUTEX_WAKE_BITSET, INT_MAX, NULL, bit) > 0 ||
            turn != PRIORITY_ANYBODY;
 }
 
-/* Wake a waiter, if `value`, the word before, says that there may be one. */
+/* Wake one sleeper, and claim the free slot for it. If there is none, remove the claim again.
+ * @param value  the word before its flags were cleared; nobody sleeps unless it has WAIT_SLEEPERS
+ */
 static void wake_waiter_if_any(const struct segment *segment, struct counter *counter,
                                uint32_t value) {
     const enum priority_turn turn = priority_whose_turn(counter);
@@ -230,7 +247,7 @@ static void wake_waiter_if_any(const struct segment *segment, struct counter *co
          * its bit before it read the claim. seq_cst: either it sees no claim, or its bit is visible
          * here. */
         atomic_store_explicit(&counter->yield, 0, memory_order_seq_cst);
-        value = clear_wake_flags(counter, WAIT_SLEEPERS, 0);
+        value = clear_wake_flags(counter, WAIT_SLEEPERS, /* kept_for_queue = */ 0);
     }
 
     /* If priority applies and no sleeper has the turn, the slot is for a queue, or for a caller
@@ -240,27 +257,27 @@ static void wake_waiter_if_any(const struct segment *segment, struct counter *co
     }
 }
 
-/* Wake queues and the bridge, if these bits say so. */
+/* Wake the queues and the bridge, if the flags in `value` ask for that. */
 static void wake_queues_and_bridge(const struct segment *segment, const struct counter *counter,
-                                   uint32_t bits) {
-    if (bits & WAIT_QUEUES) {
+                                   uint32_t value) {
+    if (value & WAIT_QUEUES) {
         queues_wake(segment->header);
     }
-    if (bits & WAIT_BRIDGE) {
+    if (value & WAIT_BRIDGE) {
         counter_request_larger_share(segment, (uint32_t)(counter - segment->counters));
         doorbell_ring(segment->header);
     }
 }
 
 COLD void wait_wake_slow(const struct segment *segment, struct counter *counter) {
-    uint32_t bits = clear_wake_flags(counter, ALL_BITS, WAIT_SLEEPERS);
-    if (next_slot_is_for_queue(bits)) {
+    uint32_t value = clear_wake_flags(counter, ALL_FLAGS, /* kept_for_queue = */ WAIT_SLEEPERS);
+    if (next_slot_is_for_queue(value)) {
         wait_claim_slot_for_waiter(counter);
     } else {
-        wake_waiter_if_any(segment, counter, bits);
+        wake_waiter_if_any(segment, counter, value);
     }
 
-    wake_queues_and_bridge(segment, counter, bits);
+    wake_queues_and_bridge(segment, counter, value);
 }
 
 void wait_wake_all_of_counter(const struct segment *segment, struct counter *counter) {
@@ -270,8 +287,8 @@ void wait_wake_all_of_counter(const struct segment *segment, struct counter *cou
 
     /* A waiter can sleep while the bit is clear: an earlier waiter was woken and will set the bit
      * again, or was killed. So wake sleepers without reading the bit. */
-    uint32_t bits = clear_wake_flags(counter, ALL_BITS, 0);
-    wake_queues_and_bridge(segment, counter, bits);
+    uint32_t value = clear_wake_flags(counter, ALL_FLAGS, /* kept_for_queue = */ 0);
+    wake_queues_and_bridge(segment, counter, value);
     (void)futex(&counter->wait, FUTEX_WAKE, INT_MAX, NULL, 0);
 }
 
@@ -282,6 +299,7 @@ void wait_wake_all_of_segment(const struct segment *segment) {
      * sees the new caps. */
     atomic_thread_fence(memory_order_seq_cst);
     for (uint32_t i = 1; i < owner_count(segment); i++) {
+        /* This is the index + 1 of the counter at which the owner waits. */
         uint32_t waiting = atomic_load_explicit(&segment->owners[i].waiting, memory_order_relaxed);
         struct counter *counter = waiting == NONE ? NULL : counter_at(segment, waiting - 1);
         if (counter != NULL) {
@@ -295,11 +313,16 @@ void wait_wake_all_of_segment(const struct segment *segment) {
 /* A claim decides only the order of callers, not how many slots they acquire, so relaxed accesses
  * are enough. counter.yield has the time when the claim ends, or 0 if there is none. The time is
  * shifted left by one bit, because the first version also uses the lowest bit. */
-enum { CLAIM_MS = 150 }; /* longer than REAP_EVERY_MS, so that a queue tries again in time */
+enum {
+    CLAIM_TIME_SHIFT = 1,
+    CLAIM_MS = 150, /* longer than REAP_EVERY_MS, so that a queue tries again in time */
+};
 
 void wait_claim_slot_for_waiter(struct counter *counter) {
-    uint32_t until = ((uint32_t)clock_coarse() + CLAIM_MS) << 1;
-    atomic_store_explicit(&counter->yield, until != 0 ? until : 2, memory_order_relaxed);
+    uint32_t until = ((uint32_t)clock_coarse() + CLAIM_MS) << CLAIM_TIME_SHIFT;
+    /* If the time happens to be 0, which means no claim, use the next millisecond. */
+    atomic_store_explicit(&counter->yield, until != 0 ? until : 1 << CLAIM_TIME_SHIFT,
+                          memory_order_relaxed);
 }
 
 void wait_end_and_wake_next(const struct segment *segment, struct counter *counter, uint32_t value,
@@ -311,7 +334,8 @@ void wait_end_and_wake_next(const struct segment *segment, struct counter *count
     }
 
     if (has_free_slot && present_value & WAIT_SLEEPERS) {
-        wake_waiter_if_any(segment, counter, clear_wake_flags(counter, WAIT_SLEEPERS, 0));
+        wake_waiter_if_any(segment, counter,
+                           clear_wake_flags(counter, WAIT_SLEEPERS, /* kept_for_queue = */ 0));
     } else if (wait_slot_claim_expiry(counter) != 0) {
         atomic_store_explicit(&counter->yield, 0, memory_order_relaxed);
     }
@@ -322,7 +346,7 @@ COLD bool wait_free_slot_is_claimed(struct counter *counter) {
 
     /* If more than CLAIM_MS seems to be left, the claim has ended, or is so old that the clock has
      * wrapped. */
-    uint32_t left_ms = (until - ((uint32_t)clock_coarse() << 1)) >> 1;
+    uint32_t left_ms = (until - ((uint32_t)clock_coarse() << CLAIM_TIME_SHIFT)) >> CLAIM_TIME_SHIFT;
     if (until == 0 || (left_ms != 0 && left_ms <= CLAIM_MS)) {
         return until != 0;
     }
@@ -337,22 +361,22 @@ uint32_t wait_current_round(const struct counter *counter) {
     return waiter_round_number(atomic_load_explicit(&counter->wait, memory_order_relaxed));
 }
 
-void wait_record_served(const struct counter *counter, struct wait_pass *last) {
-    last->counter = counter;
-    last->round = wait_current_round(counter);
-    last->tried = 0;
+void wait_record_served(const struct counter *counter, struct wait_pass *pass) {
+    pass->counter = counter;
+    pass->round = wait_current_round(counter);
+    pass->tried = 0;
 }
 
-bool wait_may_bypass_waiters(const struct counter *counter, struct wait_pass *last) {
-    if (last->counter == counter && last->round == wait_current_round(counter)) {
+bool wait_may_bypass_waiters(const struct counter *counter, struct wait_pass *pass) {
+    if (pass->counter == counter && pass->round == wait_current_round(counter)) {
         return false;
     }
 
-    wait_record_served(counter, last);
+    wait_record_served(counter, pass);
     return true;
 }
 
-void wait_announce_retry(struct counter *counter, struct wait_pass *last) {
+void wait_announce_retry(struct counter *counter, struct wait_pass *pass) {
     enum { PAUSE_MAX = 4000 * QUARTERS_PER_MS };
 
     /* relaxed, here and below: affects only the order of callers */
@@ -363,21 +387,23 @@ void wait_announce_retry(struct counter *counter, struct wait_pass *last) {
     /* The caller's next pause is assumed to be as long as its last one. 0 means that this is
      * unknown, so a measured pause is at least 1. */
     const uint64_t now = now_in_quarter_ms();
-    if (last->refused != counter) {
-        last->pause = 0;
-    } else if (last->tried != 0) {
-        last->pause = now - last->tried + (now == last->tried);
+    if (pass->refused != counter) {
+        pass->pause = 0;
+    } else if (pass->tried != 0) {
+        pass->pause = now - pass->tried + (now == pass->tried);
     }
-    last->refused = counter;
-    last->tried = now;
+    pass->refused = counter;
+    pass->tried = now;
 
-    if (last->pause == 0 || last->pause > PAUSE_MAX) {
+    if (pass->pause == 0 || pass->pause > PAUSE_MAX) {
         return;
     }
 
-    /* If there are several such callers, keep the one that comes first. */
+    /* If there are several such callers, keep the one that comes first. So store this time if none
+     * is announced, if the announced one has passed, or if this one is earlier. Only 16 bits of a
+     * time are stored, and 0 means none. */
     const uint16_t announced = atomic_load_explicit(&counter->expected, memory_order_relaxed);
-    const uint16_t retry_at = (uint16_t)(now + last->pause);
+    const uint16_t retry_at = (uint16_t)(now + pass->pause);
     if (announced == 0 || (int16_t)(announced - (uint16_t)now) <= 0 ||
         (int16_t)(retry_at - announced) < 0) {
         atomic_store_explicit(&counter->expected, retry_at != 0 ? retry_at : 1,

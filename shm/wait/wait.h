@@ -37,11 +37,11 @@ enum { WAIT_ALL = WAIT_SLEEPERS | WAIT_QUEUES | WAIT_BRIDGE };
 
 /**
  * Request a wake-up at the next release. Read the counter after it, and then sleep.
- * @param bit  WAIT_SLEEPERS: of this thread, by wait_sleep(); WAIT_QUEUES: of this process's queue;
+ * @param flag WAIT_SLEEPERS: of this thread, by wait_sleep(); WAIT_QUEUES: of this process's queue;
  *             WAIT_BRIDGE: of the bridge; WAIT_NEXT: also claim the slot for this queue
  * @return the value for wait_sleep(), wait_slot_was_released_since() and wait_end_and_wake_next()
  */
-uint32_t wait_register(struct counter *counter, uint32_t bit);
+uint32_t wait_register(struct counter *counter, uint32_t flag);
 
 /** A thread's history at a counter, from which its place among the waiters follows. */
 struct wait_pass {
@@ -65,15 +65,15 @@ struct wait_turn {
 /**
  * Sleep until woken, or for timeout_ms. Return at once if the value has changed.
  * @param value  from wait_register(); updated when a release has changed it
- * @param last   of this thread
+ * @param pass   of this thread
  * @param turn   zero at first; pass the same variable until the wait ends, to keep the turn
  * @return true: a release has woken the caller, and has claimed the slot for it
  */
-bool wait_sleep(struct counter *counter, uint32_t *value, const struct wait_pass *last,
+bool wait_sleep(struct counter *counter, uint32_t *value, const struct wait_pass *pass,
                 struct wait_turn *turn, uint64_t timeout_ms);
 
 /** Record that a thread has got its slot after waiting. */
-void wait_record_served(const struct counter *counter, struct wait_pass *last);
+void wait_record_served(const struct counter *counter, struct wait_pass *pass);
 
 /** Withdraw WAIT_NEXT, unless a slot was released since. since: from wait_register() */
 void wait_cancel_claim_of_next_slot(struct counter *counter, uint32_t since);
@@ -110,20 +110,22 @@ void wait_claim_slot_for_waiter(struct counter *counter);
 void wait_end_and_wake_next(const struct segment *segment, struct counter *counter, uint32_t value,
                             bool has_free_slot);
 
+/** Return the encoded end of the claim on the next free slot; 0: there is no claim. */
 static inline uint32_t wait_slot_claim_expiry(const struct counter *counter) {
     /* relaxed: affects only the order of callers */
     return atomic_load_explicit(&counter->yield, memory_order_relaxed);
 }
-/** Return whether the next free slot is claimed. */
+
+/** Return whether the next free slot is claimed. This also removes a claim that has expired. */
 bool wait_free_slot_is_claimed(struct counter *counter);
 
 /** Return whether a non-blocking caller may acquire a slot that is claimed for a waiter. If so,
  * this uses up its turn in this round. */
-bool wait_may_bypass_waiters(const struct counter *counter, struct wait_pass *last);
+bool wait_may_bypass_waiters(const struct counter *counter, struct wait_pass *pass);
 
 /** After a non-blocking caller was refused while others wait, announce when it will probably try
  * again. */
-void wait_announce_retry(struct counter *counter, struct wait_pass *last);
+void wait_announce_retry(struct counter *counter, struct wait_pass *pass);
 
 /** Wake, or sleep on, the futex that the threads of all queues on this host share. */
 void queues_wake(struct header *header);
