@@ -1,10 +1,16 @@
 /* SPDX-License-Identifier: MIT */
-/* Clocks and other facts of this host (kernel.h), and a few helpers to read the kernel's text
- * files. */
+/*
+ * Read facts about this host from the kernel: its clocks, its boot ID, and the namespaces of
+ * this process. The helpers that read the kernel's text files are here, too.
+ *
+ * The library runs in other people's programs, which may change their root directory and so lose
+ * /proc. Therefore the boot ID and the pid namespace are remembered once they have been read.
+ */
 #include "shm/segment/kernel.h"
 
 #include <errno.h>
 #include <fcntl.h>
+#include <limits.h>
 #include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -50,6 +56,7 @@ static uint64_t time_suspended_ns(void) {
     return smallest;
 }
 
+/* NTP does not adjust CLOCK_MONOTONIC_RAW, but that clock stops while the host is suspended. */
 uint64_t clock_boot(void) {
     const uint64_t suspended_ns = time_suspended_ns();
     return read_clock_ns(CLOCK_MONOTONIC_RAW) / NS_PER_MS + suspended_ns / NS_PER_MS;
@@ -64,7 +71,8 @@ uint64_t clock_to_boottime_deadline(uint64_t until) {
     }
 
     /* NTP can slow CLOCK_BOOTTIME down by a twelfth (kernel.h). */
-    return boottime + (until - now) / 12 * 11;
+    enum { SLEW_DIVISOR = 12 };
+    return boottime + (until - now) / SLEW_DIVISOR * (SLEW_DIVISOR - 1);
 }
 
 uint64_t clock_coarse(void) {
@@ -121,27 +129,32 @@ void text_sanitize_ascii(char *text) {
 /* ---- the boot and the namespaces ---- */
 
 bool host_boot_id(uint8_t out[16]) {
-    static _Atomic uint64_t cache[2];
+    enum { ID_BYTES = 16, WORD_BYTES = 8, WORD_DIGITS = 16, UUID_GROUPS = 5, HEXADECIMAL = 16 };
+    static _Atomic uint64_t cache[2]; /* the upper and the lower half; 0: not read yet */
     /* relaxed: each word is complete by itself, and never changes again */
     uint64_t words[2] = {atomic_load_explicit(&cache[0], memory_order_relaxed),
                          atomic_load_explicit(&cache[1], memory_order_relaxed)};
 
     if (words[0] == 0 || words[1] == 0) {
-        char text[64], high[17], low[17];
+        /* The text is a UUID, such as "01234567-89ab-cdef-0123-456789abcdef". Join its first three
+         * groups in `high`, and the other two in `low`: each group is stored where the one before
+         * it ends. */
+        char text[64], high[WORD_DIGITS + 1], low[WORD_DIGITS + 1];
         (void)host_read_file("/proc/sys/kernel/random/boot_id", text, sizeof text);
         const bool found = sscanf(text, "%8[0-9a-f]-%4[0-9a-f]-%4[0-9a-f]-%4[0-9a-f]-%12[0-9a-f]",
-                                  high, high + 8, high + 12, low, low + 4) == 5;
+                                  high, high + 8, high + 12, low, low + 4) == UUID_GROUPS;
 
-        words[0] = found ? strtoull(high, NULL, 16) : 0;
-        words[1] = found ? strtoull(low, NULL, 16) : 0;
+        words[0] = found ? strtoull(high, NULL, HEXADECIMAL) : 0;
+        words[1] = found ? strtoull(low, NULL, HEXADECIMAL) : 0;
 
         atomic_store_explicit(&cache[0], words[0], memory_order_relaxed);
         atomic_store_explicit(&cache[1], words[1], memory_order_relaxed);
     }
 
     /* Return the bytes in the order of the text, the most significant first. */
-    for (int i = 0; i < 16; i++) {
-        out[i] = (uint8_t)(words[i / 8] >> (56 - i % 8 * 8));
+    for (int i = 0; i < ID_BYTES; i++) {
+        out[i] = (uint8_t)(words[i / WORD_BYTES] >>
+                           ((WORD_BYTES - 1) * CHAR_BIT - i % WORD_BYTES * CHAR_BIT));
     }
     return words[0] != 0;
 }

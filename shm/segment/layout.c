@@ -1,7 +1,11 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Compute the offset and size of each table in a segment's file (layout.h). The same computation
- * creates a new segment and validates the header of an existing one.
+ * Compute the offset and size of each table in a segment's file, which layout.h draws.
+ *
+ * The offsets follow from the sizes of the tables alone. So the same computation creates a new
+ * segment and validates an existing one: a header is accepted only if it has exactly the offsets
+ * that its sizes yield. After that check, every table lies within the file, whatever another
+ * process has written into the header.
  */
 #include "shm/segment/layout.h"
 
@@ -26,8 +30,9 @@ static uint64_t round_up(uint64_t value, uint64_t unit) {
 /* When the table has its largest size, a chain has about four entries. At the start, with a
  * sixteenth of that size, it has a quarter of one. */
 static uint32_t hash_bucket_count_for(uint32_t counters) {
-    uint32_t buckets = 64; /* a power of two */
-    while (buckets < counters / 4) {
+    enum { BUCKETS_MIN = 64, CHAIN_LENGTH = 4 };
+    uint32_t buckets = BUCKETS_MIN; /* it stays a power of two */
+    while (buckets < counters / CHAIN_LENGTH) {
         buckets *= 2;
     }
     return buckets;
@@ -93,7 +98,8 @@ void layout_compute(struct segment_parts *parts, uint32_t owners, uint32_t slots
      * end. */
     enum {
         OVERRIDE_BYTES = 336,
-        SPARE_BYTES = 65536 + CONF_OVERRIDES_MAX * OVERRIDE_BYTES + THROTTLES_BYTES,
+        MARGIN_BYTES = 65536,
+        SPARE_BYTES = MARGIN_BYTES + CONF_OVERRIDES_MAX * OVERRIDE_BYTES + THROTTLES_BYTES,
     };
     parts->rules_bytes = (uint32_t)round_up(2 * (uint64_t)rules_bytes + SPARE_BYTES, CACHE_LINE);
 
@@ -121,15 +127,26 @@ static bool table_sizes_are_valid(const struct segment_parts *parts) {
            parts->rules_bytes % CACHE_LINE == 0;
 }
 
+static bool present_sizes_are_valid(const struct segment_parts *parts, uint32_t counters,
+                                    uint32_t owners, uint32_t chunks) {
+    if (counters == 0 || counters > parts->counters || counters % BITMAP_WORD_BITS != 0) {
+        return false;
+    }
+    if (owners <= 1 + OWNERS_BRIDGE || owners > parts->owners) {
+        return false;
+    }
+    return chunks != 0 && chunks <= parts->chunks;
+}
+
 int layout_check(const struct header *header, size_t size, struct segment_parts *out,
-                 const char **wrong) {
+                 const char **problem) {
     if (header->magic != LAYOUT_MAGIC) {
-        *wrong = "not a slotshare segment";
+        *problem = "not a slotshare segment";
         return SLOTSHARE_ELAYOUT;
     }
     if (header->layout != LAYOUT_VERSION || header->header_bytes != HEADER_BYTES ||
         header->shape != LAYOUT_SHAPE) {
-        *wrong = "a segment of another layout";
+        *problem = "a segment of another layout";
         return SLOTSHARE_ELAYOUT;
     }
 
@@ -137,17 +154,17 @@ int layout_check(const struct header *header, size_t size, struct segment_parts 
     const struct segment_parts stored = header->parts;
     *out = stored;
     if (!table_sizes_are_valid(out)) {
-        *wrong = "damaged: the sizes in its header make no sense";
+        *problem = "damaged: the sizes in its header make no sense";
         return SLOTSHARE_EDAMAGED;
     }
 
     compute_offsets(out);
     if (memcmp(out, &stored, sizeof stored) != 0) {
-        *wrong = "damaged: the offsets in its header do not follow from its sizes";
+        *problem = "damaged: the offsets in its header do not follow from its sizes";
         return SLOTSHARE_EDAMAGED;
     }
     if (out->size != size) {
-        *wrong = "damaged: the file is not as long as its header says";
+        *problem = "damaged: the file is not as long as its header says";
         return SLOTSHARE_EDAMAGED;
     }
 
@@ -155,10 +172,8 @@ int layout_check(const struct header *header, size_t size, struct segment_parts 
     const uint32_t counters = atomic_load_explicit(&header->counters_now, memory_order_relaxed);
     const uint32_t owners = atomic_load_explicit(&header->owners_now, memory_order_relaxed);
     const uint32_t chunks = atomic_load_explicit(&header->chunks_now, memory_order_relaxed);
-    if (counters == 0 || counters > out->counters || counters % BITMAP_WORD_BITS != 0 ||
-        owners <= 1 + OWNERS_BRIDGE || owners > out->owners || chunks == 0 ||
-        chunks > out->chunks) {
-        *wrong = "damaged: the sizes of its tables make no sense";
+    if (!present_sizes_are_valid(out, counters, owners, chunks)) {
+        *problem = "damaged: the sizes of its tables make no sense";
         return SLOTSHARE_EDAMAGED;
     }
     return SLOTSHARE_OK;

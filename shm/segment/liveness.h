@@ -1,11 +1,11 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * Failure detection: which owners of slots are still alive? Timeouts cannot tell a dead process
- * from a slow one, so slotshare asks the kernel. Each process holds a lock on the byte of NAME.lock
- * that belongs to its owner record (lock_hold_via_mmap()). If the byte is unlocked, the process
- * is dead and its connections are closed. Other processes can share the lock, to keep the slots
- * beyond its death (slotshare_keep_fd()).
+ * Failure detection: which owners of slots are still alive? Timeouts cannot distinguish a dead
+ * process from a slow one, so slotshare asks the kernel. Each process holds a lock on the byte of
+ * NAME.lock that belongs to its owner record (lock_hold_via_mmap()). If the byte is unlocked, the
+ * process is dead and its connections are closed. Other processes can share the lock, to keep the
+ * slots beyond its death (slotshare_keep_fd()).
  *
  * A process cannot always open the lock file, for example after its parent has changed its root
  * directory or its user. Others then check its pid instead: whether a process with this pid exists
@@ -54,8 +54,8 @@ bool liveness_seems_dead(const struct segment *segment, uint32_t leader);
  * @param me the leader's record of this process; OWNER_NOBODY: it has none, but holds LOCK_GUEST
  * @return false: another living process holds the lock */
 bool liveness_try_lock_singleton_task(const struct segment *segment, int fd,
-                                      _Atomic uint64_t *claim, uint32_t me);
-void liveness_unlock_singleton_task(_Atomic uint64_t *claim);
+                                      _Atomic uint64_t *task_lock, uint32_t me);
+void liveness_unlock_singleton_task(_Atomic uint64_t *task_lock);
 
 /** Return the value of owner.process for this process; 0: /proc does not show its namespace. */
 uint64_t liveness_process_id(const struct segment *segment);
@@ -63,10 +63,12 @@ uint64_t liveness_process_id(const struct segment *segment);
 /**
  * Store in this process's owner record what distinguishes it from later processes with the same
  * pid. Set owner.process and owner.attached first.
- * @param family  has locked the byte of its family (liveness_lock_via_inherited_fd()); otherwise it
- *                has a lock of its own, and other namespaces ask only for that
+ * @param has_family_lock  it has locked the byte of its family
+ *                         (liveness_lock_via_inherited_fd()); otherwise it has a lock of its own,
+ *                         and other namespaces ask only for that
  */
-void liveness_record_identity(const struct segment *segment, struct owner *owner, bool family);
+void liveness_record_identity(const struct segment *segment, struct owner *owner,
+                              bool has_family_lock);
 
 /** Lock the byte of this process's family through an inherited descriptor.
  * @param held  keeps it; free it with lock_release()

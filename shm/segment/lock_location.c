@@ -1,7 +1,18 @@
 /* SPDX-License-Identifier: MIT */
-/* Find out whether processes use a segment whose files were removed, or are in another container
- * (lock.h). That needs the real location of the lock file, and either the kernel's list of locks or
- * the in-use markers. */
+/*
+ * Find out whether processes use a segment whose files were removed, or are in another
+ * container. Their locks are then on a file that this process cannot open. There are two ways to
+ * see them:
+ *
+ * - /proc/locks lists the locks of all files, also of removed ones. The owners of a segment lock
+ *   bytes at an offset that is derived from the location of the lock file, which identifies
+ *   them.
+ * - Each process also sets an in-use marker, a lock on a file that all of them can open
+ *   (lock.h).
+ *
+ * The location of a file is its path within its file system, which is the same in every mount
+ * namespace. It is found with /proc/self/mountinfo.
+ */
 #include "shm/segment/lock.h"
 
 #include <fcntl.h>
@@ -34,13 +45,14 @@ static bool is_octal_escape(const char *text) {
 
 /* Replace "\040" by a space, and so on. */
 static void unescape_mount_path(char *text) {
+    enum { ESCAPE_LENGTH = 4 };
     const char *from = text;
     char *to = text;
 
     while (*from != '\0') {
         if (is_octal_escape(from)) {
             *to = (char)((from[1] - '0') * 64 + (from[2] - '0') * 8 + from[3] - '0');
-            from += 4;
+            from += ESCAPE_LENGTH;
         } else {
             *to = *from;
             from += 1;
@@ -57,9 +69,9 @@ static char *skip_colon(char *text) {
 
 /* Parse "ID PARENT MAJOR:MINOR ROOT POINT ...". @return false: the line is of another mount */
 static bool parse_mountinfo_line(char *line, long mount_id, struct mount *out) {
-    enum { DEVICE = 2, ROOT, POINT, WORDS };
+    enum { ID = 0, DEVICE = 2, ROOT, POINT, WORDS };
     char *word[WORDS];
-    if (!split_into_words(line, word, WORDS) || strtol(word[0], NULL, 10) != mount_id) {
+    if (!split_into_words(line, word, WORDS) || strtol(word[ID], NULL, 10) != mount_id) {
         return false;
     }
 
@@ -74,7 +86,8 @@ static bool parse_mountinfo_line(char *line, long mount_id, struct mount *out) {
     return true;
 }
 
-/* Return the number of the mount of an open file. statx() tells it, too, but only since Linux 5.8.
+/* Return the number of the mount of an open file. statx() returns it, too, but only since
+ * Linux 5.8.
  * @return -1: unknown, for example without /proc */
 static long mount_id_of_file(int fd) {
     char path[40];
@@ -99,8 +112,10 @@ static bool find_mount(int fd, struct mount *out) {
     char *line = NULL;
     size_t capacity = 0;
     bool found = false;
-    while (list != NULL && !found && getline(&line, &capacity, list) > 0) {
-        found = parse_mountinfo_line(line, mount_id, out);
+    if (list != NULL) {
+        while (!found && getline(&line, &capacity, list) > 0) {
+            found = parse_mountinfo_line(line, mount_id, out);
+        }
     }
 
     free(line);
@@ -114,7 +129,7 @@ static bool is_root(const char *directory) {
     return strcmp(directory, "/") == 0;
 }
 
-uint64_t lock_hash_file_location(int fd, const char *path, uint64_t *first) {
+uint64_t lock_hash_file_location(int fd, const char *path, uint64_t *first_release_hash) {
     struct mount mount = {.root = "/"};
     char real_path[PATH_MAX];
     char location[2 * PATH_MAX];
@@ -133,10 +148,11 @@ uint64_t lock_hash_file_location(int fd, const char *path, uint64_t *first) {
         }
     }
 
+    /* The first release hashes the path alone. That value is ambiguous in a volume (lock.h). */
     if (is_root(mount.root)) {
-        *first = hash_name(real_path, strlen(real_path));
+        *first_release_hash = hash_name(real_path, strlen(real_path));
     } else {
-        *first = hash_name(location, strlen(location));
+        *first_release_hash = hash_name(location, strlen(location));
     }
     return hash_name(location, strlen(location));
 }
@@ -193,7 +209,9 @@ int lock_held_in_other_file(int fd, uint64_t first, uint64_t count) {
 
 /* ---- in-use markers -------------------------------------------------------------------------- */
 
-enum { MARKERS = 1 << 16 }; /* the bytes of one path, among which its file systems are hashed */
+/* Each path has a range of bytes in the marker file. The hash of the file system selects one byte
+ * of that range. */
+enum { MARKER_RANGE_BYTES = 1 << 16 };
 
 /* Open the file on which markers are locks. If that fails, try the relative path, for a process
  * that has changed its root directory but still works in the former one. */
@@ -204,20 +222,22 @@ static int open_marker_file(void) {
 
     int fd = open(path, flags);
     if (fd < 0) {
-        fd = open(path + 1, flags);
+        fd = open(path + 1, flags); /* without the leading slash */
     }
     return fd_move_above_stdio(fd);
 }
 
-/* Return the first byte of a path. It is not liveness_offset itself, because earlier versions would
- * mistake a lock there for the owner of a segment in another container. */
+/* Return the first byte of the range that belongs to the segment's path. It is not liveness_offset
+ * itself, because earlier versions would mistake a lock there for the owner of a segment in another
+ * container. */
 static uint64_t marker_lock_range_start(struct lock_location place) {
     return LOCK_FAMILIES + place.liveness_offset % LOCK_FAMILIES;
 }
 
-/* Return the byte of a file system among those of a path. It is never the first or the last. */
+/* Return the byte of the segment's file system within that range. It is never the first or the
+ * last. */
 static uint64_t marker_lock_offset(struct lock_location place) {
-    return 1 + hash_pair(place.device, 0) % (MARKERS - 2);
+    return 1 + hash_pair(place.device, 0) % (MARKER_RANGE_BYTES - 2);
 }
 
 void lock_set_in_use_marker(struct lock_location place, struct lock_descriptor *marker) {
@@ -236,7 +256,7 @@ static bool has_marker_of_other_file_system(int fd, struct lock_location place, 
     }
 
     const uint64_t next_byte = marker_lock_range_start(place) + offset + 1;
-    return lock_range_is_held(fd, next_byte, MARKERS - offset - 1) == 1;
+    return lock_range_is_held(fd, next_byte, MARKER_RANGE_BYTES - offset - 1) == 1;
 }
 
 bool lock_has_in_use_marker(struct lock_location place, bool apart) {
