@@ -1,8 +1,16 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Compute each counter's cap, the number of slots that this host may hold, from the rule sets in
- * the segment. caps.h explains how that works while workers run, and publish.c changes the rule
- * sets.
+ * Compute each counter's cap, the word that says how many slots this host may hold, from the
+ * rule sets in the segment. caps.h explains how that works while workers run, and publish.c
+ * changes the rule sets. There are three steps:
+ *
+ * 1. Resolve the counter's name to its rule in the active, the pending and the ceiling rule set.
+ * 2. Divide each of these limits among the nodes (struct division), and collect this node's
+ *    parts and the throttle in a struct counter_setup.
+ * 3. Combine that setup with the old cap, and store the result by compare-and-swap.
+ *
+ * A node's base share is its part of a limit before any grant, and its reserve is what it may
+ * use without a session. A limit of -1 is unlimited.
  */
 #include "shm/limits/caps.h"
 
@@ -21,8 +29,9 @@
 enum { RESOLVE_TRIES = 100 };
 
 struct ruleset caps_ceiling_rules(const struct segment *segment) {
-    const uint32_t ceiling = atomic_load_explicit(&segment->header->ceiling, memory_order_acquire);
-    return ceiling % 2 != 0 ? segment_rules_in_buffer(segment, CEILING_BUFFER)
+    const uint32_t version = atomic_load_explicit(&segment->header->ceiling, memory_order_acquire);
+    /* The version is odd while the ceiling rule set is in force. */
+    return version % 2 != 0 ? segment_rules_in_buffer(segment, CEILING_BUFFER)
                             : (struct ruleset){.size = 0};
 }
 
@@ -46,13 +55,13 @@ static int match_in_active_rules(const struct ruleset *active, const struct rule
 }
 
 /* Add the counters of a connection that `upcoming` limits, a rule set that is not in force yet. */
-static void add_counters_of_pending_rules(const struct ruleset *active,
-                                          const struct ruleset *upcoming,
-                                          const struct slotshare_connection *connection,
-                                          bool message, struct ruleset_matches *matches) {
+static void add_counters_of_upcoming_rules(const struct ruleset *active,
+                                           const struct ruleset *upcoming,
+                                           const struct slotshare_connection *connection,
+                                           bool is_message, struct ruleset_matches *matches) {
     struct ruleset_matches found;
     struct ruleset_match match;
-    if (ruleset_resolve(upcoming, connection, message, &found) != SLOTSHARE_OK) {
+    if (ruleset_resolve(upcoming, connection, is_message, &found) != SLOTSHARE_OK) {
         return;
     }
 
@@ -72,19 +81,19 @@ static bool limits_gen_is_unchanged(const struct segment *segment, uint64_t limi
 }
 
 int caps_resolve_connection(const struct segment *segment,
-                            const struct slotshare_connection *connection, bool message,
-                            struct ruleset_matches *matches, uint64_t *rules) {
+                            const struct slotshare_connection *connection, bool is_message,
+                            struct ruleset_matches *matches, uint64_t *rules_generation) {
     for (int i = 0; i < RESOLVE_TRIES; i++) {
         uint64_t limits_gen =
             atomic_load_explicit(&segment->header->limits_gen, memory_order_acquire);
-        struct ruleset active = segment_rules(segment, rules);
+        struct ruleset active = segment_rules(segment, rules_generation);
         struct ruleset pending = caps_pending_rules(segment);
         struct ruleset ceiling = caps_ceiling_rules(segment);
 
-        int result = ruleset_resolve(&active, connection, message, matches);
+        int result = ruleset_resolve(&active, connection, is_message, matches);
         if (result == SLOTSHARE_OK) {
-            add_counters_of_pending_rules(&active, &pending, connection, message, matches);
-            add_counters_of_pending_rules(&active, &ceiling, connection, message, matches);
+            add_counters_of_upcoming_rules(&active, &pending, connection, is_message, matches);
+            add_counters_of_upcoming_rules(&active, &ceiling, connection, is_message, matches);
         }
 
         if (limits_gen_is_unchanged(segment, limits_gen)) {
@@ -95,8 +104,8 @@ int caps_resolve_connection(const struct segment *segment,
 }
 
 int caps_resolve_counter(const struct segment *segment, const char *name,
-                         struct ruleset_match *match, uint64_t *rules) {
-    const struct ruleset active = segment_rules(segment, rules);
+                         struct ruleset_match *match, uint64_t *rules_generation) {
+    const struct ruleset active = segment_rules(segment, rules_generation);
     int result = ruleset_resolve_counter(&active, name, match);
 
     /* If the active set lacks the counter, try the pending set, and then the ceiling set. */
@@ -224,9 +233,9 @@ static bool change_keeps_rate_shares(const struct division *now, const struct di
 
 /* Set setup->ceiling to what the ceiling rule set lowers this counter to. If an override or closed
  * hours cause that, also note when they end. */
-static void find_locally_lowered_limit(const struct segment *segment, const char *name,
-                                       const struct ruleset *in_force,
-                                       struct counter_setup *setup) {
+static void apply_ceiling_rules_to_setup(const struct segment *segment, const char *name,
+                                         const struct ruleset *in_force,
+                                         struct counter_setup *setup) {
     struct ruleset rules = caps_ceiling_rules(segment);
     struct ruleset_match lower;
     struct division division;
@@ -242,8 +251,9 @@ static void find_locally_lowered_limit(const struct segment *segment, const char
     const bool lowers = summary.foreign ? limit_is_lower(division.part.reserve, setup->now.reserve)
                                         : limit_is_lower(division.part.limit, setup->now.limit);
     const bool drains = summary.drained && !ruleset_summary(in_force).drained;
-    setup->ceiling = lowers || drains ? (uint32_t)allowed + 1 : 0;
-    setup->ceiling_limit = !summary.foreign && lowers ? (uint32_t)division.part.limit + 1 : 0;
+    setup->ceiling = lowers || drains ? caps_encode_optional((uint32_t)allowed) : 0;
+    setup->ceiling_limit =
+        !summary.foreign && lowers ? caps_encode_optional((uint32_t)division.part.limit) : 0;
     if (!lowers) {
         return;
     }
@@ -258,8 +268,9 @@ static void find_locally_lowered_limit(const struct segment *segment, const char
 }
 
 /* If this counter is throttled, the throttle is a ceiling, too. */
-static void find_throttle_ceiling(const struct segment *segment, const struct ruleset_match *match,
-                                  struct counter_setup *setup) {
+static void apply_throttle_to_setup(const struct segment *segment,
+                                    const struct ruleset_match *match,
+                                    struct counter_setup *setup) {
     struct conf_override throttle;
     uint32_t index;
     uint32_t generation;
@@ -272,14 +283,17 @@ static void find_throttle_ceiling(const struct segment *segment, const struct ru
         return;
     }
 
-    setup->lowered = cap_min((uint32_t)throttle.limit, cap_encode_limit(match->limit)) + 1;
+    setup->lowered =
+        caps_encode_optional(cap_min((uint32_t)throttle.limit, cap_encode_limit(match->limit)));
     setup->until = throttle.until;
     memcpy(setup->reply, throttle.lowered.reply, sizeof setup->reply);
 
-    /* This node can be held to less than the throttle. The fields store each bound plus one. */
+    /* This node can be held to less than the throttle. If the ceiling rule set has set a ceiling,
+     * too, the lower one applies. */
     const uint32_t local_bound = cap_min(throttle_get_ceiling(segment, index),
                                          throttle_local_accepted_count(segment, index));
-    const uint32_t ceiling = cap_min(setup->lowered - 1, local_bound) + 1;
+    const uint32_t ceiling =
+        caps_encode_optional(cap_min(caps_decode_optional(setup->lowered), local_bound));
     setup->ceiling = setup->ceiling != 0 ? cap_min(setup->ceiling, ceiling) : ceiling;
 }
 
@@ -293,8 +307,31 @@ static bool pending_limits_are_in_use(const struct segment *segment,
                                 memory_order_relaxed) == ruleset_summary(pending).digest;
 }
 
+/* Work out this node's part under the pending rule set, and whether its shares change.
+ * @param next  the division under that set; changed to leave out the members that are absent */
+static void apply_pending_rules_to_setup(const struct ruleset *pending,
+                                         const struct ruleset_match *pending_match,
+                                         const struct division *now, struct division *next,
+                                         struct counter_setup *setup) {
+    setup->changes = !limit_change_keeps_shares(now, next);
+    setup->keeps = setup->changes && change_keeps_rate_shares(now, next);
+    if (setup->changes) {
+        const uint32_t member_count = next->members.count;
+        ruleset_exclude_absent_members(pending, &next->members);
+        setup->absent = next->members.count < member_count;
+        compute_base_share_and_reserve(pending, pending_match, next);
+    }
+    setup->next = next->part;
+
+    /* The hours of the pending set apply, unless the ceiling rule set has closed them. */
+    if (setup->ceiling_limit == 0 || setup->opens_at == 0) {
+        setup->opens_at = pending_match->opens_at;
+        setup->utc_offset_min = pending_match->utc_offset_min;
+    }
+}
+
 int caps_get_setup_from_match(const struct segment *segment, const struct ruleset_match *match,
-                              uint64_t rules, struct counter_setup *setup) {
+                              uint64_t rules_generation, struct counter_setup *setup) {
     struct division now;
     struct division next;
     struct ruleset_match pending_match;
@@ -306,17 +343,17 @@ int caps_get_setup_from_match(const struct segment *segment, const struct rulese
                                     .utc_offset_min = match->utc_offset_min,
                                     .scope = match->scope,
                                     .node = conf_is_per_node(match->option),
-                                    .rules = rules};
+                                    .rules = rules_generation};
     setup->pending = atomic_load_explicit(&segment->header->pending, memory_order_acquire);
 
-    struct ruleset active = segment_rules_of_generation(segment, rules);
+    struct ruleset active = segment_rules_of_generation(segment, rules_generation);
     if (compute_node_limit(segment, &active, match, &now) != SLOTSHARE_OK) {
         return SLOTSHARE_EDAMAGED;
     }
 
     setup->now = now.part;
-    find_locally_lowered_limit(segment, match->counter, &active, setup);
-    find_throttle_ceiling(segment, match, setup);
+    apply_ceiling_rules_to_setup(segment, match->counter, &active, setup);
+    apply_throttle_to_setup(segment, match, setup);
 
     /* If only an override limits the counter, and its end is pending, stop enforcing it now. There
      * is nothing left to divide, so this need not wait for the commit. */
@@ -334,21 +371,7 @@ int caps_get_setup_from_match(const struct segment *segment, const struct rulese
         return SLOTSHARE_OK;
     }
 
-    /* Work out this node's part under the pending set. */
-    setup->changes = !limit_change_keeps_shares(&now, &next);
-    setup->keeps = setup->changes && change_keeps_rate_shares(&now, &next);
-    if (setup->changes) { /* divide the limit among the members that are not absent */
-        const uint32_t member_count = next.members.count;
-        ruleset_exclude_absent_members(&pending, &next.members);
-        setup->absent = next.members.count < member_count;
-        compute_base_share_and_reserve(&pending, &pending_match, &next);
-    }
-    setup->next = next.part;
-
-    if (setup->ceiling_limit == 0 || setup->opens_at == 0) {
-        setup->opens_at = pending_match.opens_at;
-        setup->utc_offset_min = pending_match.utc_offset_min;
-    }
+    apply_pending_rules_to_setup(&pending, &pending_match, &now, &next, setup);
 
     /* A pending limit that is lower is in force already, so monitoring shows that one. */
     if (!next.part.observed && limit_is_lower(next.part.limit, caps_effective_limit(setup))) {
@@ -381,8 +404,8 @@ static int32_t max_share_under_pending_limit(const struct counter_setup *setup,
  * acts after its commit.
  * @param grant_limit  the limit from which the share was granted; 0: the committed limit, or there
  *                     is no grant */
-static uint64_t lower_cap_to_pending_limit(const struct counter_setup *setup, uint32_t share,
-                                           uint32_t reserve, int32_t grant_limit) {
+static uint64_t pack_cap_within_pending_limit(const struct counter_setup *setup, uint32_t share,
+                                              uint32_t reserve, int32_t grant_limit) {
     const bool pending_applies = setup->changes && !setup->next.observed;
     const bool is_observed = setup->now.observed && !pending_applies && setup->lowered == 0;
     if (pending_applies) {
@@ -404,23 +427,26 @@ static uint64_t lower_cap_to_pending_limit(const struct counter_setup *setup, ui
 }
 
 uint64_t caps_compute_base_cap(const struct counter_setup *setup) {
-    return lower_cap_to_pending_limit(setup, cap_encode_limit(setup->now.base_share),
-                                      cap_encode_limit(setup->now.reserve), 0);
+    return pack_cap_within_pending_limit(setup, cap_encode_limit(setup->now.base_share),
+                                         cap_encode_limit(setup->now.reserve),
+                                         /* grant_limit = */ 0);
 }
 
 bool caps_get_setup_and_rule(const struct segment *segment, const char *name,
                              struct ruleset_match *match, struct counter_setup *setup) {
-    uint64_t rules;
-    *setup = (struct counter_setup){.now = {.limit = -1, .base_share = -1, .reserve = -1},
-                                    .unraised = -1,
+    uint64_t rules_generation;
+    *setup = (struct counter_setup){.now = {.limit = SLOTSHARE_UNLIMITED,
+                                            .base_share = SLOTSHARE_UNLIMITED,
+                                            .reserve = SLOTSHARE_UNLIMITED},
+                                    .unraised = SLOTSHARE_UNLIMITED,
                                     .scope = SLOTSHARE_SCOPE_NONE};
 
-    if (caps_resolve_counter(segment, name, match, &rules) != SLOTSHARE_OK) {
+    if (caps_resolve_counter(segment, name, match, &rules_generation) != SLOTSHARE_OK) {
         *match =
             (struct ruleset_match){.scope = SLOTSHARE_SCOPE_NONE, .limit = SLOTSHARE_UNLIMITED};
         return false;
     }
-    return caps_get_setup_from_match(segment, match, rules, setup) == SLOTSHARE_OK;
+    return caps_get_setup_from_match(segment, match, rules_generation, setup) == SLOTSHARE_OK;
 }
 
 bool caps_get_counter_setup(const struct segment *segment, const char *name,
@@ -471,15 +497,16 @@ static uint64_t recompute_cap(const struct segment *segment, const struct counte
         }
 
         uint32_t reserve = is_committing ? cap_encode_limit(setup->now.reserve) : cap_reserve(cap);
-        return CAP_GRANTED | lower_cap_to_pending_limit(setup, share, reserve,
-                                                        limit_encoded_in_grant_number(grant));
+        return CAP_GRANTED | pack_cap_within_pending_limit(setup, share, reserve,
+                                                           limit_encoded_in_grant_number(grant));
     }
 
     /* Between a withdrawal and caps_restore_to_active_rules(), caps only go down. */
     if (cap != CAP_UNSET &&
         atomic_load_explicit(&segment->header->lowers, memory_order_relaxed) != 0) {
-        return lower_cap_to_pending_limit(setup, cap_min(cap_share(cap), cap_share(base_cap)),
-                                          cap_min(cap_reserve(cap), cap_reserve(base_cap)), 0);
+        return pack_cap_within_pending_limit(setup, cap_min(cap_share(cap), cap_share(base_cap)),
+                                             cap_min(cap_reserve(cap), cap_reserve(base_cap)),
+                                             /* grant_limit = */ 0);
     }
     return base_cap;
 }
@@ -488,7 +515,9 @@ uint64_t caps_compute_without_storing(const struct segment *segment,
                                       const struct counter_setup *setup, const char *name,
                                       uint64_t cap) {
     uint64_t limits_gen = atomic_load_explicit(&segment->header->limits_gen, memory_order_acquire);
-    return cap_is_current(cap, limits_gen) ? cap : recompute_cap(segment, setup, name, cap, 0);
+    return cap_is_current(cap, limits_gen)
+               ? cap
+               : recompute_cap(segment, setup, name, cap, /* grant = */ 0);
 }
 
 /* The values from which a cap is computed. None of them ever returns after a change, so a process
@@ -515,7 +544,8 @@ static bool store_cap(const struct segment *segment, uint32_t index,
                       uint64_t new_cap) {
     struct counter *counter = &segment->counters[index];
     const uint32_t old_share = counter_enforced_share(counter, from->cap);
-    const uint64_t ceiling = from->limits_gen << 32 | (setup->ceiling - 1);
+    /* counter.ceiling is {generation of the limits:32, ceiling:32}. */
+    const uint64_t ceiling = from->limits_gen << 32 | caps_decode_optional(setup->ceiling);
     uint64_t old_ceiling = from->ceiling;
     uint64_t old_cap = from->cap;
 
@@ -562,6 +592,8 @@ void caps_revalidate_slow(const struct segment *segment, uint32_t index) {
 
         struct counter_setup setup;
         char name[SLOTSHARE_COUNTER_MAX + 1];
+        /* There is nothing to do if the segment is closed, if the cap is current, or if the counter
+         * is gone from the table or from the rule sets. */
         if (from.limits_gen == LIMITS_GEN_NONE || cap_is_current(from.cap, from.limits_gen) ||
             counter_name(segment, index, name) < 0 ||
             !caps_get_counter_setup(segment, name, &setup)) {
@@ -573,6 +605,7 @@ void caps_revalidate_slow(const struct segment *segment, uint32_t index) {
         uint64_t grant = atomic_load_explicit(&counter->grant, memory_order_relaxed);
         uint64_t new_cap = recompute_cap(segment, &setup, name, from.cap, grant);
 
+        /* Start again if the rule sets or the counter have changed during the computation. */
         bool rules_are_unchanged = limits_gen_is_unchanged(segment, from.limits_gen);
         if (rules_are_unchanged && store_cap(segment, index, &from, &setup, new_cap)) {
             return;
@@ -580,16 +613,16 @@ void caps_revalidate_slow(const struct segment *segment, uint32_t index) {
     }
 }
 
-uint64_t caps_compute_after_grant(const struct segment *segment, uint32_t index, uint64_t before,
+uint64_t caps_compute_after_grant(const struct segment *segment, uint32_t index, uint64_t old_cap,
                                   uint32_t share, uint64_t grant) {
     char name[SLOTSHARE_COUNTER_MAX + 1];
     struct counter_setup setup = {.changes = false};
-    const uint64_t cap_generation = before & (uint64_t)CAP_GEN_MASK << CAP_GEN_SHIFT;
+    const uint64_t cap_generation = old_cap & (uint64_t)CAP_GEN_MASK << CAP_GEN_SHIFT;
     if (counter_name(segment, index, name) >= 0) {
         (void)caps_get_counter_setup(segment, name, &setup);
     }
 
     return CAP_GRANTED | cap_generation |
-           lower_cap_to_pending_limit(&setup, share, cap_reserve(before),
-                                      limit_encoded_in_grant_number(grant));
+           pack_cap_within_pending_limit(&setup, share, cap_reserve(old_cap),
+                                         limit_encoded_in_grant_number(grant));
 }

@@ -73,11 +73,20 @@ struct counter_setup {
     uint32_t ceiling;
 };
 
-/** Collect the setup of the counter in this match. rules: the generation of the rule set that
- * `match` was resolved with
+/** Convert a limit to the form of the optional fields above, and back. These store it + 1, so that
+ * 0 means none, which decodes to UINT32_MAX. */
+static inline uint32_t caps_encode_optional(uint32_t limit) {
+    return limit + 1;
+}
+static inline uint32_t caps_decode_optional(uint32_t field) {
+    return field - 1;
+}
+
+/** Collect the setup of the counter in this match.
+ * @param rules_generation  of the rule set that `match` was resolved with
  * @return SLOTSHARE_OK, SLOTSHARE_EDAMAGED. */
 int caps_get_setup_from_match(const struct segment *segment, const struct ruleset_match *match,
-                              uint64_t rules, struct counter_setup *setup);
+                              uint64_t rules_generation, struct counter_setup *setup);
 
 /** Return the limit to show in monitoring. A throttle, and an override or a file that lowers the
  * limit, take effect before any commit. */
@@ -129,7 +138,7 @@ uint64_t caps_compute_without_storing(const struct segment *segment,
                                       uint64_t cap);
 
 /** Return the cap of a revalidated counter after this grant has set its share. */
-uint64_t caps_compute_after_grant(const struct segment *segment, uint32_t index, uint64_t before,
+uint64_t caps_compute_after_grant(const struct segment *segment, uint32_t index, uint64_t old_cap,
                                   uint32_t share, uint64_t grant);
 
 /** Return whether a grant has set the counter's share. relaxed: only the bridge calls this, and
@@ -186,13 +195,13 @@ struct ruleset caps_ceiling_rules(const struct segment *segment);
 bool caps_node_is_drained(const struct segment *segment);
 
 /** Find the limits and counters of a connection, or of a message in it, in the rule set in force,
- * and set *rules to its generation, unless it is NULL. Include the counters that only the pending
- * or the ceiling rule set limits.
+ * and set *rules_generation to its generation, unless it is NULL. Include the counters that only
+ * the pending or the ceiling rule set limits.
  * @return SLOTSHARE_OK, SLOTSHARE_ENAME, SLOTSHARE_EDAMAGED. */
 int caps_resolve_connection(const struct segment *segment,
-                            const struct slotshare_connection *connection, bool message,
-                            struct ruleset_matches *matches, uint64_t *rules);
+                            const struct slotshare_connection *connection, bool is_message,
+                            struct ruleset_matches *matches, uint64_t *rules_generation);
 
 /** As ruleset_resolve_counter(), but for all counters that caps_resolve_connection() finds. */
 int caps_resolve_counter(const struct segment *segment, const char *name,
-                         struct ruleset_match *match, uint64_t *rules);
+                         struct ruleset_match *match, uint64_t *rules_generation);

@@ -1,6 +1,12 @@
 /* SPDX-License-Identifier: MIT */
-/* Compute how many slots of a counter are above what this host may hold, and by when they must be
- * released. excess.h explains which slots these are. */
+/*
+ * Compute how many slots of a counter are in excess, and by when they must be released.
+ *
+ * A limit or a share can fall below the number of open connections. The slots above it are then
+ * in excess (excess.h says which). In a cluster, another host may be waiting for them, so they
+ * must be released within the drain time (header.drain). counter.over records when the excess
+ * began, in units of OVER_UNIT_MS, and is 0 while there is none.
+ */
 #include "shm/limits/excess.h"
 
 #include "shm/table/counter.h"
@@ -13,35 +19,36 @@ static uint32_t excess_start_time_now(void) {
     return now != 0 ? now : 1;
 }
 
-void excess_on_count_raised(struct counter *counter, uint32_t before, uint32_t after) {
+void excess_on_count_raised(struct counter *counter, uint32_t old_count, uint32_t new_count) {
     uint32_t share =
         counter_enforced_share(counter, atomic_load_explicit(&counter->cap, memory_order_acquire));
-    if (before <= share && after > share) {
+    if (old_count <= share && new_count > share) {
         atomic_store_explicit(&counter->over, excess_start_time_now(), memory_order_relaxed);
     }
 }
 
-void excess_on_cap_lowered(const struct segment *segment, struct counter *counter, uint32_t before,
-                           uint64_t after) {
+void excess_on_cap_lowered(const struct segment *segment, struct counter *counter,
+                           uint32_t old_share, uint64_t new_cap) {
     const uint32_t count = (uint32_t)counter_in_use(segment, counter);
     /* A rate limit is never in excess, because its events cannot be ended. */
     const bool is_in_excess =
-        count > counter_enforced_share(counter, after) && !counter_is_rate(segment, counter);
+        count > counter_enforced_share(counter, new_cap) && !counter_is_rate(segment, counter);
 
     /* Start or clear the timer, unless it is running for an excess that began before this change.
      * relaxed: independent of other data. With an old value, a reader computes an earlier
      * deadline. */
-    if (!is_in_excess || count <= before ||
+    if (!is_in_excess || count <= old_share ||
         atomic_load_explicit(&counter->over, memory_order_relaxed) == 0) {
         atomic_store_explicit(&counter->over, is_in_excess ? excess_start_time_now() : 0,
                               memory_order_relaxed);
     }
 }
 
-uint32_t excess_count_above_cap(uint64_t cap, uint32_t ceiling, uint32_t part, uint32_t count) {
-    const uint32_t share = cap & CAP_OBSERVE ? (uint32_t)CAP_UNLIMITED : part;
-    const uint32_t allowed = cap_min(ceiling, share);
-    if (cap & CAP_UNSET || count <= allowed) {
+uint32_t excess_count_above_cap(uint64_t cap, uint32_t ceiling, uint32_t usable_share,
+                                uint32_t count) {
+    const uint32_t enforced_share = cap & CAP_OBSERVE ? (uint32_t)CAP_UNLIMITED : usable_share;
+    const uint32_t allowed = cap_min(ceiling, enforced_share);
+    if ((cap & CAP_UNSET) != 0 || count <= allowed) {
         return 0;
     }
     return count - allowed;

@@ -1,6 +1,16 @@
 /* SPDX-License-Identifier: MIT */
-/* Publish, commit and withdraw a rule set while workers run. Each change advances the limits
- * generation, which makes all caps stale (caps.h). */
+/*
+ * Publish, commit and withdraw a rule set while workers run. One process at a time does that,
+ * and if it dies halfway, the next one finishes its work. These fields of the header take part:
+ *
+ *   rules       the generation of the active rule set; its lowest bit selects the buffer
+ *   pending     the generation of the pending set, in the other buffer; 0: none
+ *   published   the last generation that was pending, so that none is used twice
+ *   ceiling     a version that is odd while the ceiling rule set, in a third buffer, is in force
+ *   lowers      set after a withdrawal, until caps may rise again
+ *   limits_gen  the limits generation; each change advances it, which makes all caps stale (caps.h)
+ *   needs       the last limits generation that has changed which counters a connection needs
+ */
 #include "shm/limits/caps.h"
 
 #include <string.h>
@@ -39,7 +49,7 @@ static void advance_limits_gen(const struct segment *segment, bool changes_count
 }
 
 void caps_invalidate(const struct segment *segment) {
-    advance_limits_gen(segment, false);
+    advance_limits_gen(segment, /* changes_counters = */ false);
 }
 
 void caps_apply_throttle(const struct segment *segment, uint32_t index) {
@@ -57,12 +67,13 @@ void caps_apply_throttle(const struct segment *segment, uint32_t index) {
     /* acquire: as in caps_revalidate() */
     const uint64_t cap = atomic_load_explicit(&counter->cap, memory_order_acquire);
 
-    /* Invalidate the caps if this one is current, but has another ceiling than it should now. */
+    /* Invalidate the caps if this one is current, but has another ceiling than it should now. On
+     * both sides of that comparison, UINT32_MAX means no ceiling. */
     if (caps_get_counter_setup(segment, name, &setup) &&
-        counter_apply_ceiling(counter, cap, UINT32_MAX) != setup.ceiling - 1 &&
+        counter_apply_ceiling(counter, cap, UINT32_MAX) != caps_decode_optional(setup.ceiling) &&
         cap_is_current(cap,
                        atomic_load_explicit(&segment->header->limits_gen, memory_order_acquire))) {
-        advance_limits_gen(segment, false);
+        advance_limits_gen(segment, /* changes_counters = */ false);
         caps_revalidate(segment, index);
         wait_wake_all_of_counter(segment, counter);
     }
@@ -79,50 +90,53 @@ void caps_publish_pending(const struct segment *segment, uint32_t me, const void
     struct header *header = segment->header;
     /* Skip the generations of withdrawn sets, so that no reader mistakes the new set for one of
      * them. The step is 2 because the lowest bit selects the buffer that is not in force. */
-    uint64_t next = atomic_load_explicit(&header->rules, memory_order_relaxed) + 1;
+    uint64_t generation = atomic_load_explicit(&header->rules, memory_order_relaxed) + 1;
     uint64_t published = atomic_load_explicit(&header->published, memory_order_relaxed);
-    while (next <= published) {
-        next += 2;
+    while (generation <= published) {
+        generation += 2;
     }
-    atomic_store_explicit(&header->published, next, memory_order_relaxed);
+    atomic_store_explicit(&header->published, generation, memory_order_relaxed);
 
     /* A reader of the set before the last may still be reading this buffer. release: if it sees the
      * new bytes, it also sees that the limits generation has advanced since the old ones were in
      * use (limits_gen_is_unchanged()). */
     atomic_thread_fence(memory_order_release);
-    memcpy(segment->rules[next & 1], rules, size);
-    atomic_store_explicit(&header->rules_used[next & 1], (uint32_t)size, memory_order_relaxed);
-    atomic_store_explicit(&header->pending, next, memory_order_release);
+    memcpy(segment->rules[generation & 1], rules, size);
+    atomic_store_explicit(&header->rules_used[generation & 1], (uint32_t)size,
+                          memory_order_relaxed);
+    atomic_store_explicit(&header->pending, generation, memory_order_release);
 
     advance_limits_gen(segment, rule_set_needs_other_counters(
-                                    segment, segment_rules_of_generation(segment, next)));
+                                    segment, segment_rules_of_generation(segment, generation)));
     (void)recount_run_if_due(segment, me);
 }
 
 void caps_restore_to_active_rules(const struct segment *segment, bool died) {
     atomic_store_explicit(&segment->header->lowers, 0, memory_order_relaxed);
-    advance_limits_gen(segment, died);
+    /* A process that has died may not have noted that connections need other counters. */
+    advance_limits_gen(segment, /* changes_counters = */ died);
 }
 
 void caps_set_ceiling_rules(const struct segment *segment, uint32_t me, const void *rules,
                             size_t size) {
     struct header *header = segment->header;
-    uint32_t ceiling = atomic_load_explicit(&header->ceiling, memory_order_relaxed);
+    uint32_t version = atomic_load_explicit(&header->ceiling, memory_order_relaxed);
 
     /* First switch the old set off, by an even number. A reader may still use it while its bytes
      * change below, but then notices the new limits generation at its end. */
     const bool changes_counters =
         rule_set_needs_other_counters(segment, caps_ceiling_rules(segment));
-    ceiling += ceiling % 2;
-    atomic_store_explicit(&header->ceiling, ceiling, memory_order_release);
+    version += version % 2;
+    atomic_store_explicit(&header->ceiling, version, memory_order_release);
     advance_limits_gen(segment, changes_counters);
 
+    /* Then write the new set, and switch it on. The fence is as in caps_publish_pending(). */
     atomic_thread_fence(memory_order_release);
     if (size > 0) {
         memcpy(segment->rules[CEILING_BUFFER], rules, size);
         atomic_store_explicit(&header->rules_used[CEILING_BUFFER], (uint32_t)size,
                               memory_order_relaxed);
-        atomic_store_explicit(&header->ceiling, ceiling + 1, memory_order_release);
+        atomic_store_explicit(&header->ceiling, version + 1, memory_order_release);
         advance_limits_gen(segment,
                            rule_set_needs_other_counters(segment, caps_ceiling_rules(segment)));
     }
@@ -157,15 +171,19 @@ int32_t caps_pending_base_share(const struct segment *segment, uint32_t index) {
 }
 
 void caps_revalidate_bridge_counters(const struct segment *segment) {
-    for (uint32_t i = 0; (i = counter_bitmap_next(segment, segment->known, i)) != UINT32_MAX; i++) {
+    for (uint32_t i = 0;; i++) {
+        i = counter_bitmap_next(segment, segment->known, i);
+        if (i == COUNTER_BITMAP_END) {
+            return;
+        }
         caps_revalidate(segment, i);
     }
 }
 
 void caps_activate_pending_rules(const struct segment *segment) {
     struct header *header = segment->header;
-    uint64_t next = atomic_load_explicit(&header->pending, memory_order_acquire);
-    if (next == 0) {
+    uint64_t pending = atomic_load_explicit(&header->pending, memory_order_acquire);
+    if (pending == 0) {
         return;
     }
 
@@ -175,11 +193,11 @@ void caps_activate_pending_rules(const struct segment *segment) {
     /* If the set is active already, a predecessor has died after the commit below, perhaps before
      * it advanced the limits generation. */
     bool changes_counters =
-        next == atomic_load_explicit(&header->rules, memory_order_relaxed) ||
-        rule_set_needs_other_counters(segment, segment_rules_of_generation(segment, next));
+        pending == atomic_load_explicit(&header->rules, memory_order_relaxed) ||
+        rule_set_needs_other_counters(segment, segment_rules_of_generation(segment, pending));
 
     /* This store is the commit. If a successor finds both numbers equal, it continues from here. */
-    atomic_store_explicit(&header->rules, next, memory_order_seq_cst);
+    atomic_store_explicit(&header->rules, pending, memory_order_seq_cst);
     advance_limits_gen(segment, changes_counters);
 
     caps_revalidate_bridge_counters(segment);
@@ -188,7 +206,8 @@ void caps_activate_pending_rules(const struct segment *segment) {
 
 struct ruleset caps_pending_rules(const struct segment *segment) {
     uint64_t pending = atomic_load_explicit(&segment->header->pending, memory_order_acquire);
-    return pending ? segment_rules_of_generation(segment, pending) : (struct ruleset){.size = 0};
+    return pending != 0 ? segment_rules_of_generation(segment, pending)
+                        : (struct ruleset){.size = 0};
 }
 
 bool caps_node_is_drained(const struct segment *segment) {

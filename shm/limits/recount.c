@@ -23,6 +23,9 @@ enum {
     PASS_LAG_MAX = 1000, /* a pass that so many later ones have overtaken stores nothing */
 };
 
+_Static_assert(UNPACKED_NAMES_SIZE == SLOTSHARE_NAMES_MAX + NAME_COUNT,
+               "a spare NUL for each name");
+
 /* ---- the names of a connection --------------------------------------------------------------- */
 
 /* The text is host, domain and binding, each with a NUL. A name that does not fit is omitted, as if
@@ -127,15 +130,16 @@ struct required_counters {
     uint32_t counter[SLOTSHARE_COUNTERS_MAX];
 };
 
-/* Return whether the limit of this match restricts connections that are open already. A rate limit
- * does not, because they began before it existed. */
+/* Return whether the limit of this match restricts connections that are open already. A rate
+ * limit does not, because they began before it existed.
+ * @param setup  scratch space */
 static bool limits_open_connections(const struct segment *segment,
-                                    const struct ruleset_match *match, uint64_t rules,
+                                    const struct ruleset_match *match, uint64_t rules_generation,
                                     struct counter_setup *setup) {
     if (conf_is_rate_limit(match->option)) {
         return false;
     }
-    if (caps_get_setup_from_match(segment, match, rules, setup) != SLOTSHARE_OK) {
+    if (caps_get_setup_from_match(segment, match, rules_generation, setup) != SLOTSHARE_OK) {
         return false;
     }
     return cap_reserve(caps_compute_base_cap(setup)) != CAP_UNLIMITED || setup->ceiling != 0;
@@ -145,16 +149,17 @@ static bool limits_open_connections(const struct segment *segment,
  * @return false: it has ended, or is damaged */
 static bool find_required_counters(const struct segment *segment, uint32_t me, uint32_t slot,
                                    struct required_counters *out) {
-    char text[SLOTSHARE_NAMES_MAX + NAME_COUNT];
+    char text[UNPACKED_NAMES_SIZE];
     struct slotshare_connection names;
     struct ruleset_matches matches;
-    uint64_t rules;
+    uint64_t rules_generation;
 
     out->count = 0;
     if (!copy_connection_names(segment, slot, text, &names)) {
         return false;
     }
-    if (caps_resolve_connection(segment, &names, false, &matches, &rules) != SLOTSHARE_OK) {
+    if (caps_resolve_connection(segment, &names, /* is_message = */ false, &matches,
+                                &rules_generation) != SLOTSHARE_OK) {
         return true;
     }
 
@@ -163,13 +168,13 @@ static bool find_required_counters(const struct segment *segment, uint32_t me, u
         struct counter_setup setup;
         uint32_t generation;
         uint32_t *counter = &out->counter[out->count];
-        if (!limits_open_connections(segment, match, rules, &setup)) {
+        if (!limits_open_connections(segment, match, rules_generation, &setup)) {
             continue;
         }
 
         /* If the table is too full to create the counter, that counter has no slots either. */
-        if (counter_insert(segment, me, match->counter, match->length, false, counter,
-                           &generation) == SLOTSHARE_OK) {
+        if (counter_insert(segment, me, match->counter, match->length, /* is_rate = */ false,
+                           counter, &generation) == SLOTSHARE_OK) {
             caps_revalidate(segment, *counter);
             out->count++;
         }
@@ -178,8 +183,8 @@ static bool find_required_counters(const struct segment *segment, uint32_t me, u
 }
 
 /* Return true if the connection of this slot has a slot of the counter, or has ended. */
-static bool connection_holds_counter(const struct segment *segment, uint32_t slot,
-                                     uint32_t counter) {
+static bool holds_counter_or_has_ended(const struct segment *segment, uint32_t slot,
+                                       uint32_t counter) {
     const struct slot *slots = segment->slots;
     const uint64_t word = atomic_load_explicit(&slots[slot].word, memory_order_acquire);
     uint32_t record[SLOTSHARE_COUNTERS_MAX];
@@ -201,10 +206,11 @@ struct missing_slot {
     uint32_t slot;    /* the record that identifies the connection */
 };
 
+/* The state of one pass. */
 struct pass {
     const struct segment *segment;
-    uint32_t me;
-    uint32_t number;
+    uint32_t me;         /* the caller's owner record */
+    uint32_t number;     /* from header.pass; the results of a higher number win */
     uint64_t limits_gen; /* connections need the same counters since this limits generation */
     /* The counters of recent names, by their keys, because many connections have the same names. */
     struct required_counters cache[CACHED_NAMES];
@@ -237,6 +243,7 @@ static bool add_missing_slots(struct pass *pass, uint32_t slot, uint64_t limits_
     struct required_counters *required = &pass->cache[key % CACHED_NAMES];
     const size_t count_before = pass->missing_count;
 
+    /* Look the counters up, unless the cache has them. Skip a connection that has ended. */
     if (required->key != key) {
         required->key = key;
         if (!find_required_counters(segment, pass->me, slot, required)) {
@@ -246,7 +253,7 @@ static bool add_missing_slots(struct pass *pass, uint32_t slot, uint64_t limits_
     }
 
     for (uint32_t i = 0; i < required->count; i++) {
-        if (connection_holds_counter(segment, slot, required->counter[i])) {
+        if (holds_counter_or_has_ended(segment, slot, required->counter[i])) {
             continue;
         }
 
@@ -279,6 +286,9 @@ static bool find_missing_slots(struct pass *pass) {
         /* acquire: data that was written before the slot was acquired */
         uint64_t word = atomic_load_explicit(&slot->word, memory_order_acquire);
         uint64_t limits_gen = atomic_load_explicit(&slot->limits_gen, memory_order_relaxed);
+
+        /* Check each slot that identifies a connection, and is from an older generation. The marks
+         * of carried-over connections are lower than any generation, so these are checked again. */
         if (slot_state(word) == SLOT_HELD && limits_gen != LIMITS_GEN_NONE &&
             limits_gen < pass->limits_gen && !add_missing_slots(pass, i, limits_gen)) {
             return false;
@@ -307,8 +317,8 @@ static bool recount_pass_is_outdated(const struct pass *pass) {
 /* Store the result in the counter. @return true: it counts fewer connections than before */
 static bool store_carried_over_count(const struct pass *pass, uint32_t index, uint32_t count) {
     struct counter *counter = &pass->segment->counters[index];
-    uint32_t before = atomic_load_explicit(&counter->carried_over, memory_order_relaxed);
-    if (before == 0 && count == 0) {
+    uint32_t old_word = atomic_load_explicit(&counter->carried_over, memory_order_relaxed);
+    if (old_word == 0 && count == 0) {
         return false;
     }
 
@@ -317,18 +327,19 @@ static bool store_carried_over_count(const struct pass *pass, uint32_t index, ui
     /* Rule 7 of slot.h: store a higher count with release, and then make the acquires in progress
      * fail, as for a lower cap. */
     do {
-        if (is_later_recount_pass(before >> PASS_SHIFT, pass->number)) {
+        if (is_later_recount_pass(old_word >> PASS_SHIFT, pass->number)) {
             return false;
         }
-    } while (!atomic_compare_exchange_weak_explicit(&counter->carried_over, &before,
+    } while (!atomic_compare_exchange_weak_explicit(&counter->carried_over, &old_word,
                                                     pack_carried_over_word(pass->number, count),
                                                     memory_order_release, memory_order_relaxed));
 
-    if (count > carried_over_count(before)) {
-        uint32_t held = slot_invalidate_acquires(pass->segment, pass->me, counter);
-        excess_on_count_raised(counter, held + carried_over_count(before), held + count);
+    if (count > carried_over_count(old_word)) {
+        uint32_t slots_held = slot_invalidate_acquires(pass->segment, pass->me, counter);
+        excess_on_count_raised(counter, slots_held + carried_over_count(old_word),
+                               slots_held + count);
     }
-    return count < carried_over_count(before);
+    return count < carried_over_count(old_word);
 }
 
 /* Mark the oldest connections, as many as are above what this host can hold. */
@@ -373,7 +384,7 @@ static bool update_carried_over_counts(const struct pass *pass) {
 
     for (uint32_t i = 0;; i++) {
         i = counter_bitmap_next(segment, segment->carried_over, i);
-        if (i == UINT32_MAX) {
+        if (i == COUNTER_BITMAP_END) {
             break;
         }
 
@@ -388,7 +399,9 @@ static bool update_carried_over_counts(const struct pass *pass) {
 
 /* ---- passes ---------------------------------------------------------------------------------- */
 
-/* @return true: a counter counts fewer connections than before */
+/* Run one pass, and count it off header.carried_over, which was `passes_left`. Without memory,
+ * this stores no count, and the pass stays due.
+ * @return true: a counter counts fewer connections than before */
 static bool run_recount_pass(const struct segment *segment, uint32_t me, uint32_t passes_left) {
     struct header *header = segment->header;
     /* seq_cst: a pass with a later number sees the same limits generation or a later one */

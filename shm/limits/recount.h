@@ -17,6 +17,9 @@
  */
 #include "shm/segment/segment.h"
 
+/** The size of a buffer that gets the unpacked names: their text, and a spare NUL for each. */
+enum { UNPACKED_NAMES_SIZE = SLOTSHARE_NAMES_MAX + 3 };
+
 /** Copy the names of a connection into `counters`, as far as there is room.
  * @return true: all fit */
 bool pack_connection_names(const struct slotshare_connection *connection,
@@ -25,7 +28,7 @@ bool pack_connection_names(const struct slotshare_connection *connection,
 /** Return the binding among the names in `counters`; "": there is none, or it did not fit. */
 const char *packed_binding_name(const slotshare_counters *counters);
 
-/** Return all packed names. @param text  gets them: SLOTSHARE_NAMES_MAX + 3 bytes */
+/** Return all packed names. @param text  gets them: UNPACKED_NAMES_SIZE bytes */
 struct slotshare_connection unpack_connection_names(const slotshare_counters *counters, char *text);
 
 /** Copy the names into a free slot record of the caller. */
@@ -45,7 +48,7 @@ static inline void store_connection_names_in_slot(const struct segment *segment,
     atomic_store_explicit(&segment->slots[slot].limits_gen, counters->rules, memory_order_relaxed);
 }
 
-/** Read the names of a slot's connection. text: SLOTSHARE_NAMES_MAX + 3 bytes, to which
+/** Read the names of a slot's connection. text: UNPACKED_NAMES_SIZE bytes, to which
  * `connection` points. @return false: the slot was released, or the segment is damaged */
 bool read_connection_names(const struct segment *segment, slotshare_slot slot, char *text,
                            struct slotshare_connection *connection);
