@@ -15,7 +15,7 @@
 
 #include "shm/table/paces.h"
 
-/** What tells which stream a reply is about. */
+/** The facts that decide which stream a reply is about. */
 struct pacing_reply {
     const char *text; /**< not cut, unlike that of a report */
     bool is_relay;    /**< it is about all domains of this host, unless it names a recipient */
@@ -26,7 +26,7 @@ struct pacing_reply {
  * @return as paces_note_refusal() */
 unsigned pacing_note_refusal(const struct segment *segment,
                              const struct slotshare_connection *connection,
-                             const struct report *note, struct pacing_reply reply, bool is_block);
+                             const struct report *report, struct pacing_reply reply, bool is_block);
 
 /** Return false if no pace holds this mail, until streams_generation() changes. */
 bool pacing_knows_stream(const struct segment *segment,
