@@ -1,11 +1,16 @@
 /* SPDX-License-Identifier: MIT */
-/* Usage that a host may have had, but has no record of: after a crash, or after it has lost its
- * state. The names of these counters are unknown, so each quota is raised to the assumed amount
- * whenever the bridge reads it. That is before other nodes can use the quota. Workers wait for the
- * bridge to do so, except after a crash, whose usage they count themselves
- * (rate_allowance_of_new_counter()).
+/*
+ * Usage that a host may have had, but has no record of: after a crash, or after it has lost its
+ * state. The names of the affected counters are unknown, so each quota is raised to the assumed
+ * amount whenever the bridge reads it. That is before other nodes can use the quota. Workers
+ * wait for the bridge to do so, except after a crash, whose usage they count themselves
+ * (rate_allowance_of_new_counter()). Nothing is assumed for a fault if an operator has stated
+ * the quota's usage since.
  *
- * In the segment, assumed usage is like any other. The bridge keeps a note of it for monitoring. */
+ * In the segment, assumed usage is like any other. For monitoring, the bridge keeps up to
+ * CONTROL_ASSUMPTIONS notes for each counter (sample.assumed), each with the size, the cause and
+ * the time of one part of it.
+ */
 #include "shm/control/assumed_usage.h"
 
 #include <string.h>
@@ -39,8 +44,9 @@ static void track_longest_assumed_usage(struct most_assumed *longest, struct mos
     }
 }
 
-/* A new part prefers an empty entry. Otherwise the later part absorbs it. The earlier part then
- * still ends in time, so a host that boots each week does not show the sum of a year. */
+/* Return whether `entry` is a better place for a new part than `other`. An empty entry is best.
+ * Otherwise the new part is merged into the later one. The earlier part then still ends in time,
+ * so a host that boots each week does not show the sum of a year. */
 static bool is_better_entry(const struct assumed_part *entry, const struct assumed_part *other) {
     return other->count > 0 && (entry->count == 0 || entry->since > other->since);
 }
@@ -88,15 +94,17 @@ void assumed_usage_note(struct control *control, uint32_t index,
     }
     entry->count = cap_min(entry->count + part->count, CONF_LIMIT_MAX);
 
-    track_longest_assumed_usage(
-        &control->most_assumed[entry->cause],
-        (struct most_assumed){index, entry->count, entry->since + window_ms});
+    track_longest_assumed_usage(&control->most_assumed[entry->cause],
+                                (struct most_assumed){.index = index,
+                                                      .count = entry->count,
+                                                      .end = entry->since + window_ms});
 }
 
 uint32_t assumed_usage_read(const struct control *control, uint32_t index, uint32_t in_use,
                             struct control_assumption out[CONTROL_ASSUMPTIONS]) {
     const struct sample *sample = &control->sample[index];
-    uint32_t parts = 0;
+    uint32_t unexplained = in_use; /* the parts cannot add up to more than the usage */
+    uint32_t part_count = 0;
 
     for (uint32_t i = 0; i < CONTROL_ASSUMPTIONS; i++) {
         if (sample->assumed_in != counter_generation(control, index)) {
@@ -105,32 +113,33 @@ uint32_t assumed_usage_read(const struct control *control, uint32_t index, uint3
 
         const struct assumed_part *entry = &sample->assumed[i];
         const int64_t age_ms = (int64_t)clock_boot() - entry->since;
-        const uint32_t count = cap_min(entry->count, in_use);
+        const uint32_t count = cap_min(entry->count, unexplained);
         if (count > 0 && age_ms < counter_window_ms(control, index)) {
-            out[parts++] = (struct control_assumption){count, entry->cause, (uint64_t)age_ms};
-            in_use -= count;
+            out[part_count++] = (struct control_assumption){
+                .count = count, .cause = entry->cause, .ms = (uint64_t)age_ms};
+            unexplained -= count;
         }
     }
-    return parts;
+    return part_count;
 }
 
 struct control_assumed_sum assumed_usage_sum(const struct control *control, uint32_t index,
                                              uint32_t in_use, uint32_t causes) {
-    struct control_assumption part[CONTROL_ASSUMPTIONS];
+    struct control_assumption parts[CONTROL_ASSUMPTIONS];
     struct control_assumed_sum sum = {.count = 0};
-    const uint32_t parts = assumed_usage_read(control, index, in_use, part);
+    const uint32_t part_count = assumed_usage_read(control, index, in_use, parts);
 
-    for (uint32_t i = 0; i < parts; i++) {
-        const uint64_t left_ms = (uint64_t)counter_window_ms(control, index) - part[i].ms;
-        const bool is_included = (causes >> part[i].cause & 1) != 0;
+    for (uint32_t i = 0; i < part_count; i++) {
+        const uint64_t left_ms = (uint64_t)counter_window_ms(control, index) - parts[i].ms;
+        const bool is_included = (causes >> parts[i].cause & 1) != 0;
         if (!is_included) {
             continue;
         }
 
-        if ((int32_t)part[i].count > sum.count) {
-            sum.cause = part[i].cause;
+        if ((int32_t)parts[i].count > sum.count) {
+            sum.cause = parts[i].cause;
         }
-        sum.count += (int32_t)part[i].count;
+        sum.count += (int32_t)parts[i].count;
         sum.left_ms = MAX(left_ms, sum.left_ms);
     }
     return sum;
@@ -185,9 +194,10 @@ static void raise_usage_to_at_least(struct control *control, uint32_t index, uin
         return;
     }
 
-    const uint32_t added =
-        rate_raise_usage_to(segment, control->me, index, (struct rate_age){minimum, age_ms});
-    assumed_usage_note(control, index, &(struct control_assumption){added, cause, age_ms});
+    const uint32_t added = rate_raise_usage_to(segment, control->me, index,
+                                               (struct rate_age){.count = minimum, .ms = age_ms});
+    assumed_usage_note(control, index,
+                       &(struct control_assumption){.count = added, .cause = cause, .ms = age_ms});
 }
 
 void control_record_crash(struct control_assumed *assumed, struct control_crash crash) {
@@ -227,6 +237,7 @@ void control_record_stated_usage(struct control_assumed *assumed, uint64_t hash,
 bool control_usage_was_stated_since(const struct control_assumed *assumed, const char *name,
                                     int64_t time) {
     const uint64_t counter_hash = name_hash_text(name);
+    /* A statement can be about a whole [limit], whose name is the part before the first comma. */
     const uint64_t limit_hash = name_hash(name, strcspn(name, ","));
 
     for (uint32_t i = 0; i < assumed->statements; i++) {
@@ -239,7 +250,8 @@ bool control_usage_was_stated_since(const struct control_assumed *assumed, const
     return false;
 }
 
-static bool usage_was_stated_after(const struct control *control, uint32_t index, int64_t time) {
+static bool counter_usage_was_stated_since(const struct control *control, uint32_t index,
+                                           int64_t time) {
     char name[SLOTSHARE_COUNTER_MAX + 1];
     if (control->assumed.statements == 0) {
         return false;
@@ -277,14 +289,16 @@ static void apply_usage_assumed_for_crashes(struct control *control, uint32_t in
          * the limits of this node. */
         const enum control_crash_kind ignored_kind =
             setup->node ? CONTROL_CRASH_INHERITED : CONTROL_CRASH_HANDED_OVER;
-        if (crash->kind == ignored_kind || usage_was_stated_after(control, index, crash->since)) {
+        if (crash->kind == ignored_kind ||
+            counter_usage_was_stated_since(control, index, crash->since)) {
             continue;
         }
 
         minimum += per_crash;
         if (is_first_visit && rate.in_use >= minimum) {
-            assumed_usage_note(control, index,
-                               &(struct control_assumption){per_crash, cause, age_ms});
+            assumed_usage_note(
+                control, index,
+                &(struct control_assumption){.count = per_crash, .cause = cause, .ms = age_ms});
         }
         raise_usage_to_at_least(control, index, minimum, crash->since, cause);
     }
@@ -298,7 +312,8 @@ bool control_rate_inherit_crash_usage(struct control *control, const struct cont
         return false;
     }
 
-    /* Pin the counter meanwhile. relaxed: only this thread changes the pin */
+    /* Pin the counter, so that it is not evicted meanwhile. relaxed: only this thread changes the
+     * pin */
     const bool was_pinned =
         atomic_load_explicit(&control->handle->segment.counters[rate->index].pinned,
                              memory_order_relaxed) != 0;
@@ -308,14 +323,15 @@ bool control_rate_inherit_crash_usage(struct control *control, const struct cont
 
     for (uint32_t i = 0; i < theirs->crashes; i++) {
         const struct rate_age part = {
-            rate_allowance_of_new_counter((uint32_t)rate->unraised, rate->stored.seconds),
-            (uint64_t)((int64_t)clock_boot() - theirs->crash[i].since)};
+            .count = rate_allowance_of_new_counter((uint32_t)rate->unraised, rate->stored.seconds),
+            .ms = (uint64_t)((int64_t)clock_boot() - theirs->crash[i].since)};
         if (part.count > 0 && part.ms < conf_padded_window_ms(rate->stored.seconds)) {
             added = rate_add_events(&control->handle->segment, control->me, rate->index, part.count,
-                                    &part, 1);
-            assumed_usage_note(
-                control, rate->index,
-                &(struct control_assumption){part.count, CONTROL_CAUSE_INHERITED, part.ms});
+                                    &part, /* age_count = */ 1);
+            assumed_usage_note(control, rate->index,
+                               &(struct control_assumption){.count = part.count,
+                                                            .cause = CONTROL_CAUSE_INHERITED,
+                                                            .ms = part.ms});
         }
     }
 
@@ -358,7 +374,7 @@ static bool lost_state_affects_quota(const struct control *control, uint32_t ind
     if (assumed->base_shares_up_to != 0 && setup->now.seconds > assumed->base_shares_up_to) {
         return false;
     }
-    return !usage_was_stated_after(control, index, assumed->base_shares_since);
+    return !counter_usage_was_stated_since(control, index, assumed->base_shares_since);
 }
 
 void assumed_usage_apply(struct control *control, uint32_t index,

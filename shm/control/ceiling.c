@@ -1,6 +1,13 @@
 /* SPDX-License-Identifier: MIT */
-/* Set, raise and lift this node's ceiling of a throttled counter. ceiling.h explains why the share
- * alone is not enough. */
+/*
+ * Set, raise and lift this node's ceiling of a throttled counter.
+ *
+ * A throttle is a temporary lower limit, which the coordinator divides among the nodes. When the
+ * protocol resets the shares, each node returns to its part of the whole limit, and together
+ * they could exceed the throttle. So before such a step, a node sets a ceiling: a bound below
+ * its share that it enforces by itself (ceiling.h). The ceiling is stored with the throttle, and
+ * ends with it.
+ */
 #include "shm/control/ceiling.h"
 
 #include "shm/api/readonly_view.h"
@@ -16,7 +23,7 @@ struct throttled {
     struct conf_override throttle;
     struct share_holders members;
     uint64_t self; /* this node among the members */
-    uint64_t cap;
+    uint64_t cap;  /* counter.cap, after its revalidation */
 };
 
 /* Read a counter with its throttle.
@@ -39,6 +46,7 @@ static bool read_throttled_counter(const struct segment *segment, uint32_t index
            out->members.count > 1;
 }
 
+/* Store the ceiling, or NO_CEILING, and enforce it if it has changed. */
 static void set_local_throttle_ceiling(const struct segment *segment, uint32_t index,
                                        uint32_t ceiling) {
     if (throttle_set_ceiling(segment, index, ceiling)) {

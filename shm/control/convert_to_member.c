@@ -21,7 +21,7 @@
 
 bool control_is_single_host_segment(const struct control *control) {
     struct segment segment = control->paths;
-    const bool is_usable = segment_map(&segment, true, NULL) == SLOTSHARE_OK &&
+    const bool is_usable = segment_map(&segment, /* read_only = */ true, NULL) == SLOTSHARE_OK &&
                            !segment_from_other_boot(&segment) && !segment_is_closed(&segment);
     const bool is_single_host = is_usable && !segment_is_clustered(&segment);
 
@@ -48,13 +48,16 @@ int convert_lock_limits(slotshare *handle, const struct error_text *error) {
 /* Read the overrides and the drain that are in force. `out` stays as it is if that fails. */
 static void copy_runtime_changes(const struct segment *segment, struct conf_changes *out) {
     struct conf *conf = NULL;
-    if (incompatible_segment_read_config(segment, true, &conf)) {
+    if (incompatible_segment_read_config(segment, /* with_changes = */ true, &conf)) {
         *out = conf->changes;
         conf->changes = (struct conf_changes){0};
     }
     conf_free(conf);
 }
 
+/* Replace the rule set, and then mark the segment as clustered. The caller holds the lock of
+ * convert_lock_limits().
+ * @param changes  gets the overrides and the drain that were in force until now */
 static int convert_to_member(slotshare *handle, const struct conf *conf,
                              struct conf_changes *changes, const struct error_text *error) {
     const struct segment *segment = &handle->segment;
@@ -79,27 +82,28 @@ static int convert_to_member(slotshare *handle, const struct conf *conf,
         __atomic_store_n(&header->created, clock_boot(), __ATOMIC_RELAXED);
     }
 
-    /* seq_cst, and in this order, because on a single host a session that has ended makes workers
-     * reload. Until the second store, they take no more than they could before. */
+    /* The flag changes before the session ends, because on a single host a session that has ended
+     * makes workers reload. Until the second store, they take no more than they could before. Both
+     * stores are seq_cst. */
     atomic_store(&header->clustered, 1);
     atomic_store(&header->session_end, 0);
 
-    caps_restore_to_active_rules(segment, true);
+    caps_restore_to_active_rules(segment, /* died = */ true);
     wait_wake_all_of_segment(segment);
     return SLOTSHARE_OK;
 }
 
 int control_convert_to_member(struct control *control, const struct conf *conf,
-                              struct conf_changes *changes, char *text, size_t text_size) {
-    const struct error_text error = {.text = text, .size = text_size};
+                              struct conf_changes *changes, char *error_buffer, size_t error_size) {
+    const struct error_text error = {.text = error_buffer, .size = error_size};
     slotshare *handle = NULL;
     *changes = (struct conf_changes){0};
     if (!control_is_single_host_segment(control)) {
         return SLOTSHARE_OK;
     }
 
-    int result = handle_open(&handle, &control->paths, &(struct config_source){.conf = conf}, false,
-                             OWNER_BRIDGE, &error);
+    int result = handle_open(&handle, &control->paths, &(struct config_source){.conf = conf},
+                             /* read_only = */ false, OWNER_BRIDGE, &error);
     if (result != SLOTSHARE_OK) {
         return result;
     }

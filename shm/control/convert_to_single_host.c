@@ -3,7 +3,7 @@
  * their handles and their slots. It is the reverse of convert_to_member.c.
  *
  * The flag changes first, because a clustered segment needs a rule set that has members. So the
- * rule set tells whether a conversion is complete, and the next one finishes one that is not. */
+ * rule set shows whether a conversion is complete, and the next one finishes one that is not. */
 #include <string.h>
 #include <time.h>
 
@@ -17,7 +17,10 @@
 #include "shm/table/throttle.h"
 #include "shm/wait/wait.h"
 
-/* Add those overrides to the configuration that have not ended. @return false: out of memory */
+/* Add those overrides to the configuration that have not ended, and convert their ends to this
+ * host's clock.
+ * @param now  the time of day, in seconds
+ * @return false: out of memory */
 static bool put_active_overrides(struct conf_changes *changes, uint64_t now, struct conf *conf) {
     for (uint32_t i = 0; i < changes->overrides; i++) {
         struct conf_override *override = &changes->override[i];
@@ -37,12 +40,12 @@ static bool put_active_overrides(struct conf_changes *changes, uint64_t now, str
 /* Give the configuration the overrides that are in force in the cluster's rule set.
  * @return false: they are damaged, or there is no memory */
 static bool copy_active_overrides_to_config(const struct ruleset *rules, struct conf *conf) {
-    const char *text = ruleset_summary(rules).changes;
+    const char *error_buffer = ruleset_summary(rules).changes;
     const uint64_t now = (uint64_t)time(NULL);
     struct conf_changes changes = {0};
 
     const bool is_copied =
-        conf_changes_parse(text, strnlen(text, CONF_CHANGES_TEXT), &changes) == 0 &&
+        conf_changes_parse(error_buffer, strnlen(error_buffer, CONF_CHANGES_TEXT), &changes) == 0 &&
         put_active_overrides(&changes, now, conf);
     conf_changes_free(&changes);
 
@@ -65,31 +68,35 @@ static void clear_cluster_protocol_state(struct control *control, bool usage_kno
     control_load_protocol_state(control, &state);
     control_store_protocol_state(control,
                                  &(struct core_persistent){.generation = state.generation});
-    control_set_coordinator(control, -1);
+    control_set_coordinator(control, /* member = */ -1);
     control_forget_cluster_usage(segment);
 
-    /* If the usage is unknown, the segment counts as new, so that rate limits wait for one
-     * window. */
+    /* If the usage is known, record that for all windows. Otherwise the segment counts as new, so
+     * that rate limits wait for one window. */
     if (usage_known) {
-        control_note_checkpoint_written(control, 0, 1);
+        control_note_checkpoint_written(control, /* time_ms = */ 0, /* known_above_s = */ 1);
     } else {
         /* relaxed: the store of header.clustered publishes this */
         __atomic_store_n(&segment->header->created, clock_boot(), __ATOMIC_RELAXED);
     }
 
     /* Forget the grants and the ceilings. */
-    for (uint32_t i = 0; (i = counter_bitmap_next(segment, segment->known, i)) != UINT32_MAX; i++) {
-        control_set_contended(control, i, false);
+    for (uint32_t i = 0;
+         (i = counter_bitmap_next(segment, segment->known, i)) != COUNTER_BITMAP_END; i++) {
+        control_set_contended(control, i, /* contended = */ false);
         control_forget_grant(control, i);
         control_unpin_counter(control, i);
     }
 
     struct throttle_entry throttle;
     for (uint32_t next = 0; throttle_next(segment, &next, &throttle);) {
-        (void)throttle_set_ceiling(segment, throttle.index, UINT32_MAX);
+        (void)throttle_set_ceiling(segment, throttle.index, UINT32_MAX); /* no ceiling */
     }
 }
 
+/* Mark the segment as that of a single host, and then replace its rule set. The caller holds the
+ * lock of convert_lock_limits().
+ * @param conf  gets the overrides that are in force */
 static int convert_to_single_host(struct control *control, struct conf *conf, bool *usage_known,
                                   const struct error_text *error) {
     const struct segment *segment = &control->handle->segment;
@@ -105,6 +112,7 @@ static int convert_to_single_host(struct control *control, struct conf *conf, bo
         return SLOTSHARE_EDAMAGED;
     }
 
+    /* A node that holds no shares, such as one that was removed, need not know the usage. */
     *usage_known = *usage_known || !holds_shares(&rules);
     clear_cluster_protocol_state(control, *usage_known);
 
@@ -116,28 +124,29 @@ static int convert_to_single_host(struct control *control, struct conf *conf, bo
         return result;
     }
     caps_activate_pending_rules(segment);
-    caps_set_ceiling_rules(segment, control->me, NULL, 0);
+    caps_set_ceiling_rules(segment, control->me, /* rules = */ NULL, /* size = */ 0);
 
     const int64_t clock_offset = wall_clock_offset(clock_boot());
     /* seq_cst: a reader of the session's end also sees the offset and the caps. */
     atomic_store(&header->clock_offset, clock_offset);
     atomic_store(&header->session_end, conf_changes_next_expiry(conf, clock_offset));
 
-    caps_restore_to_active_rules(segment, true);
+    caps_restore_to_active_rules(segment, /* died = */ true);
     wait_wake_all_of_segment(segment);
     return SLOTSHARE_OK;
 }
 
 int control_convert_to_single_host(struct control *control, struct conf *conf, bool *usage_known,
-                                   char *text, size_t text_size) {
-    const struct error_text error = {.text = text, .size = text_size};
+                                   char *error_buffer, size_t error_size) {
+    const struct error_text error = {.text = error_buffer, .size = error_size};
     if (!control_segment_exists(control)) {
         *usage_known = false;
         return SLOTSHARE_OK;
     }
 
-    int result = handle_open(&control->handle, &control->paths,
-                             &(struct config_source){.conf = conf}, false, OWNER_BRIDGE, &error);
+    int result =
+        handle_open(&control->handle, &control->paths, &(struct config_source){.conf = conf},
+                    /* read_only = */ false, OWNER_BRIDGE, &error);
     if (result != SLOTSHARE_OK) {
         return result;
     }

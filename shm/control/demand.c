@@ -1,6 +1,17 @@
 /* SPDX-License-Identifier: MIT */
-/* Estimate the demand for a counter, which the bridge reports to the coordinator. It follows from
- * the slots in use, the threads that wait, and the refusals since the last readings (sample.h). */
+/*
+ * Estimate the demand for a counter, which the bridge reports to the coordinator so that shares
+ * go where they are needed. The demand is what is in use, plus the callers that want a slot:
+ *
+ * - Callers that wait are counted exactly, from their owner records.
+ * - Callers that do not wait leave only a rising number of refusals. So the growth of that
+ *   number between two readings stands for them, for as long as they can be expected to come
+ *   back.
+ * - At a rate limit, a message with many recipients needs capacity for all of them at once.
+ *
+ * What must be remembered between readings is in the counter's struct sample (sample.h). The
+ * estimate decides only how a limit is divided, so the loads in this file are relaxed.
+ */
 #include "shm/control/demand.h"
 
 #include "base/macros.h"
@@ -29,9 +40,10 @@ static void count_waiting_threads(struct control *control, uint64_t now) {
     control->counted = now;
 
     for (uint32_t i = 1; i < owner_count(segment); i++) {
-        uint32_t waiting = atomic_load_explicit(&segment->owners[i].waiting, memory_order_relaxed);
-        if (waiting != NONE && waiting <= segment->counter_max) {
-            struct sample *sample = &control->sample[waiting - 1];
+        uint32_t awaited = atomic_load_explicit(&segment->owners[i].waiting, memory_order_relaxed);
+        /* That is the index + 1 of the counter at which the owner waits. */
+        if (awaited != NONE && awaited <= segment->counter_max) {
+            struct sample *sample = &control->sample[awaited - 1];
             /* A number from an earlier run is outdated, so the samples need not be cleared
              * first. */
             sample->waiting = sample->round == control->round ? sample->waiting + 1 : 1;
@@ -48,7 +60,10 @@ static bool is_needed_by_refused_caller(const struct counter *counter) {
     return needed != 0 && (uint32_t)clock_coarse() - needed < RECENT_MS;
 }
 
-/* Note refusals that are new since the last reading. If they come after a pause, a caller polls. */
+/* Note the refusals that are new since the last reading. If they come after a pause of more than
+ * RECENT_MS and up to POLL_MS, a caller is taken to poll at that interval.
+ * @param refusals  the counter's total
+ * @param pause_ms  the time since that total last grew */
 static void note_new_refusals(struct sample *sample, uint64_t refusals, int32_t in_use,
                               uint64_t pause_ms, uint64_t now) {
     const uint64_t growth = refusals > sample->refusals ? refusals - sample->refusals : 1;
@@ -65,8 +80,8 @@ static void note_new_refusals(struct sample *sample, uint64_t refusals, int32_t 
 /* Keep sample->recent_refusals for as long as the refused callers are expected back. One that polls
  * is expected after the same pause as before, unless it has got a slot. Callers that wait are
  * counted as waiters instead. */
-static void track_new_refusals(struct sample *sample, uint64_t refusals, int32_t in_use,
-                               bool waiting, uint64_t now) {
+static void update_recent_refusals(struct sample *sample, uint64_t refusals, int32_t in_use,
+                                   bool has_waiters, uint64_t now) {
     const uint64_t pause_ms = now - sample->last_refusal;
     if (refusals != sample->refusals) {
         note_new_refusals(sample, refusals, in_use, pause_ms, now);
@@ -78,7 +93,7 @@ static void track_new_refusals(struct sample *sample, uint64_t refusals, int32_t
         }
     }
 
-    if (waiting) {
+    if (has_waiters) {
         sample->poll_ms = 0;
     }
 }
@@ -86,8 +101,8 @@ static void track_new_refusals(struct sample *sample, uint64_t refusals, int32_t
 /* Waiters are refused again and again. If a long wait for a slot ends and no other one follows, the
  * work has run out, so these refusals must not keep an idle slot from other nodes for RECENT_MS.
  * Those of a short wait do, because its caller may have given up before a slot could arrive. */
-static void forget_refusals_of_ended_wait(struct sample *sample, bool waiting, uint64_t now) {
-    if (waiting) {
+static void forget_refusals_of_ended_wait(struct sample *sample, bool has_waiters, uint64_t now) {
+    if (has_waiters) {
         if (!sample->was_waiting) {
             sample->waited_from = now;
         }
@@ -100,7 +115,23 @@ static void forget_refusals_of_ended_wait(struct sample *sample, bool waiting, u
         }
     }
 
-    sample->was_waiting = waiting;
+    sample->was_waiting = has_waiters;
+}
+
+/* Return since when the share has been too small, given that it is too small now. */
+static uint64_t start_of_shortage(const struct sample *sample, uint64_t now) {
+    return sample->short_since != 0 ? sample->short_since : now;
+}
+
+/* Return whether a node whose share is too small for a message asks for more now. It does in its
+ * first two turns. After that, it asks in one turn out of as many as there are members. The
+ * incarnation is random, so each node has other turns. */
+static bool has_turn_to_ask(const struct segment *segment, const struct sample *sample,
+                            const struct share_holders *members, uint64_t now) {
+    if (now < sample->short_since + UINT64_C(2) * ASK_MS || members->count == 0) {
+        return true;
+    }
+    return hash_pair(segment->header->incarnation, now / ASK_MS) % members->count == 0;
 }
 
 /* Return how many more events of a rate limit this node wants, if its callers want `extra_demand`.
@@ -108,8 +139,8 @@ static void forget_refusals_of_ended_wait(struct sample *sample, bool waiting, u
  * A message needs capacity for all its recipients at once. If several nodes ask for that, each can
  * get a part, and then none could ever send. So a node that gets too little asks only in some
  * turns, by chance, and leaves the capacity to the others in between. */
-static int32_t rate_demand_of(struct control *control, uint32_t index, int32_t in_use,
-                              int32_t extra_demand, uint64_t now) {
+static int32_t estimate_extra_rate_demand(struct control *control, uint32_t index, int32_t in_use,
+                                          int32_t extra_demand, uint64_t now) {
     const struct segment *segment = &control->handle->segment;
     struct counter *counter = &segment->counters[index];
     struct sample *sample = &control->sample[index];
@@ -119,15 +150,16 @@ static int32_t rate_demand_of(struct control *control, uint32_t index, int32_t i
 
     /* A message with a claim is overdue, so other nodes must leave capacity for it, too. */
     if (claimed > 1) {
-        return claimed > extra_demand ? claimed : extra_demand;
+        return MAX(claimed, extra_demand);
     }
 
-    /* No large message waits. */
     if (message_size <= 1 || extra_demand == 0) {
+        /* No large message waits. If no caller waits at all, the shortage is over. */
         sample->short_since = extra_demand == 0 ? 0 : sample->short_since;
         return extra_demand;
     }
 
+    /* The caller has left the counter's name in control->name. */
     if (readonly_cluster_in_use(counter, in_use) + message_size >
         control_counter_limit(control, control->name)) {
         return 0; /* no share would help, and smaller messages elsewhere can use the rest */
@@ -135,19 +167,17 @@ static int32_t rate_demand_of(struct control *control, uint32_t index, int32_t i
 
     /* Remember since when the share has been too small for the message. */
     const bool is_short = (uint32_t)(in_use + message_size) > share;
-    sample->short_since = !is_short ? 0 : sample->short_since != 0 ? sample->short_since : now;
+    sample->short_since = is_short ? start_of_shortage(sample, now) : 0;
 
     const struct ruleset rules = segment_rules(segment, NULL);
     struct share_holders members;
     uint64_t self;
     (void)ruleset_members(&rules, &members, &self);
 
-    /* A node that gets too little asks in its first two turns. After that, it asks in one turn out
-     * of as many as there are members. */
-    const bool has_turn =
-        !is_short || now < sample->short_since + UINT64_C(2) * ASK_MS || members.count == 0 ||
-        hash_pair(segment->header->incarnation, now / ASK_MS) % members.count == 0;
-    return !has_turn ? 0 : message_size > extra_demand ? message_size : extra_demand;
+    if (is_short && !has_turn_to_ask(segment, sample, &members, now)) {
+        return 0;
+    }
+    return MAX(message_size, extra_demand);
 }
 
 int32_t control_estimate_demand(struct control *control, uint32_t index, int32_t in_use) {
@@ -159,7 +189,8 @@ int32_t control_estimate_demand(struct control *control, uint32_t index, int32_t
                         atomic_load_explicit(&counter->would_refuse, memory_order_relaxed);
 
     /* If an observed limit were enforced, the connections above the share would be refused, and
-     * would try again. */
+     * would try again. So they are taken out of in_use here, and count as unserved callers at the
+     * end. */
     int32_t above_share = cap & CAP_OBSERVE && in_use > (int32_t)cap_share(cap)
                               ? in_use - (int32_t)cap_share(cap)
                               : 0;
@@ -175,21 +206,25 @@ int32_t control_estimate_demand(struct control *control, uint32_t index, int32_t
         sample->was_waiting = false;
     }
 
-    int32_t waiting = sample->round == control->round ? (int32_t)sample->waiting : 0;
-    track_new_refusals(sample, refusals, in_use, waiting > 0, now);
+    /* The count of waiters is valid only if the latest run has written it. */
+    int32_t waiters = sample->round == control->round ? (int32_t)sample->waiting : 0;
+    update_recent_refusals(sample, refusals, in_use, waiters > 0, now);
     if (!counter_is_rate(&control->handle->segment, counter)) {
-        forget_refusals_of_ended_wait(sample, waiting > 0, now);
+        forget_refusals_of_ended_wait(sample, waiters > 0, now);
     }
 
-    /* Waiters are among the refused callers, so take the larger number and not the sum. */
+    /* One caller that retries looks like many, so bound the refusals (demand.h). */
     int32_t max_refused = in_use + 2;
     int32_t refused = (int32_t)sample->recent_refusals < max_refused
                           ? (int32_t)sample->recent_refusals
                           : max_refused;
-    int32_t extra_demand = waiting > refused ? waiting : refused;
+
+    /* Waiters are among the refused callers, so take the larger number and not the sum. If there
+     * are none, one slot may still be needed by a caller that a later counter has refused. */
+    int32_t extra_demand = waiters > refused ? waiters : refused;
     extra_demand = extra_demand == 0 && is_needed_by_refused_caller(counter) ? 1 : extra_demand;
     if (counter_is_rate(&control->handle->segment, counter)) {
-        extra_demand = rate_demand_of(control, index, in_use, extra_demand, now);
+        extra_demand = estimate_extra_rate_demand(control, index, in_use, extra_demand, now);
     }
 
     int32_t demand = in_use + (above_share > extra_demand ? above_share : extra_demand);

@@ -1,5 +1,9 @@
 /* SPDX-License-Identifier: MIT */
-/* The bridge reads the ring of outcomes with a cursor that it keeps in struct control. */
+/*
+ * The bridge's side of the ring in which SMTP clients record how their deliveries have ended
+ * (shm/table/outcome_ring.h). The ring itself keeps no place for its reader, so the bridge keeps
+ * a cursor in struct control. Outcomes that are overwritten before it reads them count as lost.
+ */
 #include "shm/control/outcomes.h"
 
 #include "shm/control/private.h"

@@ -1,6 +1,14 @@
 /* SPDX-License-Identifier: MIT */
-/* The bridge's access to quotas (shm/table/rate_window.h): read their usage, extend the allowance
- * of workers, and add usage from before this segment existed, or from another node. */
+/*
+ * The bridge's access to quotas, the rate limits whose windows are so long that their usage must
+ * survive a reboot (shm/table/rate_window.h).
+ *
+ * The bridge stores that usage in a file, the checkpoint, always somewhat ahead of the real
+ * usage. The difference is the allowance: the events that workers may count before the bridge
+ * must write again. This file visits the quotas for the checkpoint, grants and revokes
+ * allowances, and adds usage from elsewhere: from before this segment existed, from a member
+ * that has left, or from an operator's correction.
+ */
 #include "shm/control/private.h"
 
 #include "base/macros.h"
@@ -59,17 +67,18 @@ static bool rate_changed_since_last_visit(const struct control *control, uint32_
 }
 
 uint32_t control_visit_quota_batch(struct control *control, uint32_t from, uint32_t max_count,
-                                   bool changed, control_rate_visitor visit, void *arg) {
+                                   bool only_changed, control_rate_visitor visit, void *arg) {
     const struct segment *segment = &control->handle->segment;
+    uint32_t visits_left = max_count;
 
     for (uint32_t i = from;; i++) {
         i = counter_bitmap_next(segment, segment->rated, i);
-        if (i == UINT32_MAX || max_count == 0) {
+        if (i == COUNTER_BITMAP_END || visits_left == 0) {
             return i;
         }
-        max_count--;
+        visits_left--;
 
-        if (changed && !rate_changed_since_last_visit(control, i)) {
+        if (only_changed && !rate_changed_since_last_visit(control, i)) {
             continue;
         }
         if (control_visit_rate(control, i, visit, arg) != 0) {
@@ -79,17 +88,19 @@ uint32_t control_visit_quota_batch(struct control *control, uint32_t from, uint3
 }
 
 void control_each_quota(struct control *control, control_rate_visitor visit, void *arg) {
-    (void)control_visit_quota_batch(control, 0, UINT32_MAX, false, visit, arg);
+    (void)control_visit_quota_batch(control, /* from = */ 0, /* max_count = */ UINT32_MAX,
+                                    /* only_changed = */ false, visit, arg);
 }
 
 void control_each_refused_quota(struct control *control, control_rate_visitor visit, void *arg) {
     const struct segment *segment = &control->handle->segment;
-    for (uint32_t i = 0; (i = counter_bitmap_next(segment, segment->wanted, i)) != UINT32_MAX;
-         i++) {
+    for (uint32_t i = 0;
+         (i = counter_bitmap_next(segment, segment->wanted, i)) != COUNTER_BITMAP_END; i++) {
         /* In a cluster, control_each_refused_counter() clears the bit. relaxed: it is only a hint,
          * which a caller sets again with each try */
         if (!segment_is_clustered(segment)) {
-            atomic_fetch_and_explicit(&segment->wanted[i / 64], ~(UINT64_C(1) << i % 64),
+            atomic_fetch_and_explicit(&segment->wanted[i / COUNTER_BITMAP_BITS],
+                                      ~(UINT64_C(1) << i % COUNTER_BITMAP_BITS),
                                       memory_order_relaxed);
         }
 
@@ -139,14 +150,16 @@ void control_allow_unstored_quotas(struct control *control, struct rate_unlisted
     atomic_thread_fence(memory_order_seq_cst);
 }
 
-void control_note_checkpoint_written(struct control *control, uint64_t time_ms, uint64_t known) {
+void control_note_checkpoint_written(struct control *control, uint64_t time_ms,
+                                     uint64_t known_above_s) {
     struct header *header = control->handle->segment.header;
     uint64_t unknown = 0;
 
     /* Only the first value counts. release: after rate_add_events() */
-    if (known != 0) {
-        (void)atomic_compare_exchange_strong_explicit(&header->starts_known, &unknown, known,
-                                                      memory_order_release, memory_order_relaxed);
+    if (known_above_s != 0) {
+        (void)atomic_compare_exchange_strong_explicit(&header->starts_known, &unknown,
+                                                      known_above_s, memory_order_release,
+                                                      memory_order_relaxed);
     }
     atomic_store_explicit(&header->sure, time_ms, memory_order_relaxed);
 }
@@ -154,17 +167,20 @@ void control_note_checkpoint_written(struct control *control, uint64_t time_ms, 
 uint32_t control_unknown_usage_window_s(const struct control *control) {
     const struct segment *segment = &control->handle->segment;
     /* relaxed: only the bridge changes it */
-    const uint64_t known =
+    const uint64_t known_above_s =
         atomic_load_explicit(&segment->header->starts_known, memory_order_relaxed);
-    if (segment_is_clustered(segment) || (known != 0 && known <= CONF_SECONDS_STORED)) {
+    if (segment_is_clustered(segment) ||
+        (known_above_s != 0 && known_above_s <= CONF_SECONDS_STORED)) {
         return 0;
     }
 
-    return known != 0 && known < CONF_SECONDS_MAX ? (uint32_t)known : CONF_SECONDS_MAX;
+    return known_above_s != 0 && known_above_s < CONF_SECONDS_MAX ? (uint32_t)known_above_s
+                                                                  : CONF_SECONDS_MAX;
 }
 
 void control_end_wait_for_unknown_usage(struct control *control) {
-    /* release: after the assumed usage was added */
+    /* The usage is now known for all windows above one second. release: after the assumed usage was
+     * added */
     atomic_store_explicit(&control->handle->segment.header->starts_known, 1, memory_order_release);
 }
 
@@ -180,18 +196,19 @@ static uint32_t count_written_ahead_events(const struct control_usage *usage) {
 }
 
 bool control_rate_restore_usage(struct control *control, const struct control_usage *usage,
-                                uint64_t age) {
+                                uint64_t age_s) {
     const struct segment *segment = &control->handle->segment;
     struct rate_stored rate;
     uint32_t index;
-    const int result = control_find_or_create_any_counter(control, usage->name, true, &index);
+    const int result =
+        control_find_or_create_any_counter(control, usage->name, /* local = */ true, &index);
     if (result != SLOTSHARE_OK) {
         return result != SLOTSHARE_ECOUNTERS;
     }
 
     /* Only the first call for a counter has an effect. The sample remembers that, because the
      * counter does not show an earlier call whose events have all expired. */
-    if (!rate_read_quota_usage(segment, index, &rate) || rate.seconds <= age ||
+    if (!rate_read_quota_usage(segment, index, &rate) || rate.seconds <= age_s ||
         control->sample[index].restored == rate.generation) {
         return true;
     }
@@ -206,9 +223,10 @@ bool control_rate_restore_usage(struct control *control, const struct control_us
     }
 
     (void)rate_add_events(segment, control->me, index, usage->count, usage->age, usage->ages);
-    assumed_usage_note(
-        control, index,
-        &(struct control_assumption){count_written_ahead_events(usage), CONTROL_CAUSE_BOOT, 0});
+    assumed_usage_note(control, index,
+                       &(struct control_assumption){.count = count_written_ahead_events(usage),
+                                                    .cause = CONTROL_CAUSE_BOOT,
+                                                    .ms = 0});
     return true;
 }
 
@@ -218,59 +236,61 @@ int control_rate_add_inherited_usage(struct control *control, const struct contr
     const char *name = usage->name;
     struct counter_setup setup;
 
-    int result = control_find_or_create_any_counter(control, name, false, index);
-    if (result == SLOTSHARE_OK && rate_packed_window_length(segment, *index) == 0) {
+    const int result =
+        control_find_or_create_any_counter(control, name, /* local = */ false, index);
+    if (result != SLOTSHARE_OK) {
+        return result;
+    }
+    if (rate_packed_window_length(segment, *index) == 0) {
         return SLOTSHARE_ENAME; /* it is not a rate limit */
     }
 
-    if (result == SLOTSHARE_OK) {
-        /* Pin the counter meanwhile. relaxed: only this thread changes the pin */
-        const bool was_pinned =
-            atomic_load_explicit(&segment->counters[*index].pinned, memory_order_relaxed) != 0;
-        if (!control_pin_counter(control, *index, name)) {
-            return SLOTSHARE_ESTALE;
-        }
-
-        /* Count this host's own assumed usage first, and then add the other member's events to
-         * it. */
-        (void)caps_get_counter_setup(segment, name, &setup);
-        assumed_usage_apply(control, *index, &setup);
-        result =
-            rate_add_events(segment, control->me, *index, usage->count, usage->age, usage->ages)
-                ? SLOTSHARE_OK
-                : SLOTSHARE_ESTALE;
-
-        /* What that member had only assumed is noted as inherited here. */
-        for (uint32_t i = 0; i < usage->assumptions; i++) {
-            struct control_assumption part = usage->assumed[i];
-            part.cause = CONTROL_CAUSE_INHERITED;
-            assumed_usage_note(control, *index, &part);
-        }
-        control->sample[*index].inherited = (uint32_t)hand_over;
-
-        if (!was_pinned) {
-            control_unpin_counter(control, *index);
-        }
+    /* Pin the counter, so that it is not evicted meanwhile. relaxed: only this thread changes the
+     * pin */
+    const bool was_pinned =
+        atomic_load_explicit(&segment->counters[*index].pinned, memory_order_relaxed) != 0;
+    if (!control_pin_counter(control, *index, name)) {
+        return SLOTSHARE_ESTALE;
     }
-    return result;
+
+    /* Count this host's own assumed usage first, and then add the other member's events to
+     * it. */
+    (void)caps_get_counter_setup(segment, name, &setup);
+    assumed_usage_apply(control, *index, &setup);
+    const bool is_added =
+        rate_add_events(segment, control->me, *index, usage->count, usage->age, usage->ages);
+
+    /* What that member had only assumed is noted as inherited here. */
+    for (uint32_t i = 0; i < usage->assumptions; i++) {
+        struct control_assumption part = usage->assumed[i];
+        part.cause = CONTROL_CAUSE_INHERITED;
+        assumed_usage_note(control, *index, &part);
+    }
+    control->sample[*index].inherited = (uint32_t)hand_over;
+
+    if (!was_pinned) {
+        control_unpin_counter(control, *index);
+    }
+    return is_added ? SLOTSHARE_OK : SLOTSHARE_ESTALE;
 }
 
 void control_rate_clear_usage(struct control *control, const struct control_rate *rate) {
     rate_clear_usage(&control->handle->segment, rate->index, &rate->stored);
-    control->sample[rate->index].assumed_in = 0;
+    control->sample[rate->index].assumed_in = 0; /* drop its notes of assumed usage */
 }
 
-int32_t control_rate_correct_usage(struct control *control, const char *name, int32_t less,
-                                   int32_t least, uint32_t *index) {
+int32_t control_rate_correct_usage(struct control *control, const char *name, int32_t decrease,
+                                   int32_t minimum, uint32_t *index) {
     const struct segment *segment = &control->handle->segment;
     struct control_rate rate = {.name = name};
     struct counter_setup setup;
-    int32_t result = control_find_or_create_any_counter(control, name, true, index);
+    int32_t result = control_find_or_create_any_counter(control, name, /* local = */ true, index);
     if (result != SLOTSHARE_OK) {
         return result;
     }
 
-    /* Pin the counter meanwhile. relaxed: only this thread changes the pin */
+    /* Pin the counter, so that it is not evicted meanwhile. relaxed: only this thread changes the
+     * pin */
     const bool was_pinned =
         atomic_load_explicit(&segment->counters[*index].pinned, memory_order_relaxed) != 0;
     if (!control_pin_counter(control, *index, name)) {
@@ -285,11 +305,13 @@ int32_t control_rate_correct_usage(struct control *control, const char *name, in
      * events. */
     result = SLOTSHARE_ESTALE;
     if (rate_read_quota_usage(segment, *index, &rate.stored)) {
-        control_rate_revoke_allowance(control, &rate, 0);
+        control_rate_revoke_allowance(control, &rate, /* keep = */ 0);
         control_rate_clear_usage(control, &rate);
-        result = (int32_t)rate.stored.in_use;
-        (void)rate_add_events(segment, control->me, *index,
-                              (uint32_t)(result - less > least ? result - less : least), NULL, 0);
+        const int32_t old_usage = (int32_t)rate.stored.in_use;
+        const int32_t new_usage = MAX(old_usage - decrease, minimum);
+        (void)rate_add_events(segment, control->me, *index, (uint32_t)new_usage, /* ages = */ NULL,
+                              /* age_count = */ 0);
+        result = old_usage;
     }
 
     if (!was_pinned) {

@@ -1,6 +1,13 @@
 /* SPDX-License-Identifier: MIT */
-/* The bridge's access to single counters: find and pin them, read their usage, and write the shares
- * that the coordinator has granted. */
+/*
+ * The bridge's access to single counters: find and pin them, read their usage, and write the
+ * shares that the coordinator has granted.
+ *
+ * The bridge refers to a counter by its index in the table. Workers evict idle counters and
+ * reuse their entries, so the bridge pins each counter whose index it keeps. The bitmap
+ * segment->known has the counters that are pinned or have a grant, so that the bridge, or its
+ * successor after a crash, finds them without reading the whole table.
+ */
 #include "shm/control/private.h"
 
 #include <string.h>
@@ -30,12 +37,13 @@ int control_find_or_create_any_counter(struct control *control, const char *name
         return SLOTSHARE_ENAME;
     }
 
+    /* Insert the counter, and let the table grow for as long as it is full. */
     uint32_t generation;
     uint32_t table_size;
     do {
         table_size = counter_count(segment);
         result = counter_insert(segment, control->me, match.counter, match.length,
-                                match.seconds != 0, index, &generation);
+                                /* is_rate = */ match.seconds != 0, index, &generation);
     } while (result == SLOTSHARE_ECOUNTERS && capacity_grow_counter_table(segment, table_size));
 
     if (result == SLOTSHARE_OK) {
@@ -45,13 +53,14 @@ int control_find_or_create_any_counter(struct control *control, const char *name
 }
 
 int control_counter_find_or_create(struct control *control, const char *name, uint32_t *index) {
-    return control_find_or_create_any_counter(control, name, false, index);
+    return control_find_or_create_any_counter(control, name, /* local = */ false, index);
 }
 
 int control_counter_lookup(struct control *control, const char *name, uint32_t *index) {
     uint32_t generation;
     const int result =
         counter_find(&control->handle->segment, name, strlen(name), index, &generation);
+    /* SLOTSHARE_FULL means here that the table does not have the name. */
     return result == SLOTSHARE_FULL ? SLOTSHARE_EINVAL : result;
 }
 
@@ -80,7 +89,8 @@ void control_untrack_idle_counter(const struct segment *segment, uint32_t index)
     const struct counter *counter = &segment->counters[index];
     if (!counter_has_grant(counter) &&
         atomic_load_explicit(&counter->pinned, memory_order_relaxed) == 0) {
-        atomic_fetch_and_explicit(&segment->known[index / 64], ~(UINT64_C(1) << (index % 64)),
+        atomic_fetch_and_explicit(&segment->known[index / COUNTER_BITMAP_BITS],
+                                  ~(UINT64_C(1) << (index % COUNTER_BITMAP_BITS)),
                                   memory_order_relaxed);
     }
 }
@@ -133,6 +143,11 @@ static int32_t read_usage_and_watch_excess(const struct segment *segment, struct
     return counter_in_use(segment, counter);
 }
 
+/* Return what a throttle has left of the limit; -1: there is no throttle. */
+static int32_t throttled_limit_of(const struct counter_setup *setup) {
+    return (int32_t)setup->lowered - 1;
+}
+
 int control_counter_read(struct control *control, uint32_t index, struct control_counter *out) {
     const struct segment *segment = &control->handle->segment;
     struct counter *counter = counter_at(segment, index);
@@ -146,8 +161,8 @@ int control_counter_read(struct control *control, uint32_t index, struct control
     caps_revalidate(segment, index);
     assumed_usage_apply(control, index, &setup);
 
-    /* Ask the cap whether the limit is of this node alone, because the file may no longer have
-     * it. */
+    /* Read from the cap whether the limit is of this node alone. The setup cannot say, because the
+     * configuration may no longer have that limit. */
     uint64_t cap = atomic_load_explicit(&counter->cap, memory_order_acquire);
     if (cap & CAP_NODE) {
         return SLOTSHARE_EINVAL;
@@ -159,7 +174,7 @@ int control_counter_read(struct control *control, uint32_t index, struct control
         .index = index,
         .name = control->name,
         .limit = setup.now.limit,
-        .lowered = (int32_t)setup.lowered - 1,
+        .lowered = throttled_limit_of(&setup),
         .base_share = setup.now.base_share,
         .reserve = cap_decode_limit(cap_reserve(cap)),
         .share = cap_decode_limit(cap_share(cap)),
@@ -184,7 +199,7 @@ int32_t control_counter_throttled_limit(const struct control *control, uint32_t 
     if (counter_name(segment, index, name) <= 0 || !caps_get_counter_setup(segment, name, &setup)) {
         return -1;
     }
-    return (int32_t)setup.lowered - 1;
+    return throttled_limit_of(&setup);
 }
 
 int32_t control_share_set(struct control *control, uint32_t index, int32_t share, uint64_t grant) {

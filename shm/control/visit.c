@@ -1,7 +1,15 @@
 /* SPDX-License-Identifier: MIT */
-/* Visit the counters that need the bridge's attention, such as those that are in use or have
- * refused a caller. There can be a million counters, so each walk reads only a part of them, or
- * continues in the next call. */
+/*
+ * Visit the counters that need the bridge's attention, such as those that are in use or have
+ * refused a caller. There can be a million counters, and the bridge must keep sending
+ * heartbeats. So no walk reads the whole table. Instead:
+ *
+ * - Limits of connections that are in use are found through the slot records, and listed in
+ *   control->used. Each such walk has a number, which marks the counters that it has found.
+ * - Other counters are found through the segment's bitmaps: `known` (pinned, or with a grant),
+ *   `wanted` (has refused a caller), `carried_over`, and `rated` (rate limits).
+ * - Rate limits can be too many even so. They are read in slices, and the next call continues.
+ */
 #include "shm/control/private.h"
 
 #include <time.h>
@@ -41,15 +49,19 @@ static void list_counters_in_use(struct control *control) {
         const uint32_t index = READ(slot->counter);
         if (slot_state(READ(slot->word)) != SLOT_FREE && index < table_size) {
             const uint64_t since = clock_tick_ms(READ(slot->since));
+            /* The time is at least 1, because 0 means that no slot is held. */
             record_counter_in_use(control, index, now > since ? now - since : 1);
         }
     }
 
     /* A counter can also be in use by carried-over connections alone. */
-    for (uint32_t i = 0; (i = counter_bitmap_next(segment, segment->carried_over, i)) != UINT32_MAX;
-         i++) {
+    for (uint32_t i = 0;; i++) {
+        i = counter_bitmap_next(segment, segment->carried_over, i);
+        if (i == COUNTER_BITMAP_END) {
+            break;
+        }
         if (counter_carried_over_connections(&segment->counters[i]) > 0) {
-            record_counter_in_use(control, i, 0);
+            record_counter_in_use(control, i, /* held_ms = */ 0);
         }
     }
 }
@@ -84,7 +96,7 @@ static void visit_counter_set(struct control *control, const _Atomic uint64_t *s
 
     for (uint32_t i = 0;; i++) {
         i = counter_bitmap_next(segment, set, i);
-        if (i == UINT32_MAX || visit_counter_if(control, i, filter, visit, arg)) {
+        if (i == COUNTER_BITMAP_END || visit_counter_if(control, i, filter, visit, arg)) {
             return;
         }
     }
@@ -114,6 +126,7 @@ static bool rates_fit_pending_config(struct control *control, uint32_t limits_ge
     const struct segment *segment = &control->handle->segment;
     uint32_t checks_left = CONTROL_SLICE;
 
+    /* Start again if the limits have changed, or if the last check was complete. */
     if (control->fits.limits_gen != limits_gen || control->fits.pass == FIT_PASSES) {
         control->fits.limits_gen = limits_gen;
         control->fits.next = 0;
@@ -123,7 +136,7 @@ static bool rates_fit_pending_config(struct control *control, uint32_t limits_ge
     while (control->fits.pass < FIT_PASSES) {
         for (uint32_t i = control->fits.next;; i++) {
             i = counter_bitmap_next(segment, segment->rated, i);
-            if (i == UINT32_MAX) {
+            if (i == COUNTER_BITMAP_END) {
                 break;
             }
             if (control->sample[i].fits == limits_gen) {
@@ -160,10 +173,11 @@ bool control_usage_fits_pending_config(struct control *control, bool *more) {
                 continue; /* it still fits, because its cap is that low */
             }
 
-            *more = checks_left-- == 0;
+            *more = checks_left == 0;
             if (*more || exceeds_pending_share(segment, control->used[i])) {
                 return false;
             }
+            checks_left--;
             sample->fits = limits_gen;
         }
     }
@@ -204,7 +218,7 @@ uint32_t control_each_rate_limit_over_reserve(struct control *control, uint32_t 
 
     for (uint32_t i = from;; i++) {
         i = counter_bitmap_next(segment, segment->rated, i);
-        if (i == UINT32_MAX || visits_left == 0) {
+        if (i == COUNTER_BITMAP_END || visits_left == 0) {
             return i;
         }
         visits_left--;
@@ -226,9 +240,10 @@ void control_each_counter_over_pending_share(struct control *control, control_vi
 static void list_busy_counters(struct control *control) {
     const struct segment *segment = &control->handle->segment;
     list_counters_in_use(control);
-    for (uint32_t i = 0; (i = counter_bitmap_next(segment, segment->known, i)) != UINT32_MAX; i++) {
+    for (uint32_t i = 0;
+         (i = counter_bitmap_next(segment, segment->known, i)) != COUNTER_BITMAP_END; i++) {
         if (READ(segment->counters[i].contended) && control->sample[i].walk != control->walk) {
-            record_counter_in_use(control, i, 0);
+            record_counter_in_use(control, i, /* held_ms = */ 0);
         }
     }
 
@@ -242,35 +257,44 @@ static void list_busy_counters(struct control *control) {
     control->busy_rates = (struct busy_rates){.listing = true, .shift = control->busy_rates.shift};
 }
 
-/* Add the next rate limits that are in use to the list of busy counters. If there are too many, the
- * next list begins at twice the usage, so that the sums of the cluster are there for the quotas
- * that are nearly full. Throttled rate limits are always listed, because the members divide a
- * throttle by usage. */
+/* Add the next CONTROL_SLICE rate limits that are in use to the list of busy counters.
+ *
+ * The list takes at most CONTROL_BUSY_RATES of them, and should have the most used ones, so that
+ * the sums of the cluster are there for the quotas that are nearly full. So only a usage of at
+ * least 2^shift qualifies, and that threshold adapts from one search to the next. Throttled rate
+ * limits are always listed, because the members divide a throttle by usage. */
 static void list_rate_limits_in_use(struct control *control) {
     const struct segment *segment = &control->handle->segment;
     struct busy_rates *rates = &control->busy_rates;
     uint32_t visits_left = CONTROL_SLICE;
     uint32_t i = rates->next;
 
-    for (; (i = counter_bitmap_next(segment, segment->rated, i)) != UINT32_MAX && visits_left-- > 0;
+    for (; (i = counter_bitmap_next(segment, segment->rated, i)) != COUNTER_BITMAP_END &&
+           visits_left-- > 0;
          i++) {
         const uint32_t in_use = (uint32_t)counter_in_use(segment, &segment->counters[i]);
-        rates->half += 2 * in_use >> rates->shift > 0;
+
+        /* Count those that reach half of the threshold, and those that are in use at all. */
+        rates->half += (2 * in_use >> rates->shift) > 0;
         rates->used += in_use > 0 && !READ(segment->counters[i].contended);
 
+        /* Skip contended counters, which list_busy_counters() has added. rates->above goes on
+         * counting when the list is full, which shows that the threshold is too low. */
         const bool is_throttled = in_use > 0 && READ(segment->counters[i].throttle) != 0;
         if (!READ(segment->counters[i].contended) && control->busy_count < segment->counter_max &&
-            (is_throttled || (in_use >> rates->shift > 0 && rates->above++ < CONTROL_BUSY_RATES))) {
+            (is_throttled ||
+             ((in_use >> rates->shift) > 0 && rates->above++ < CONTROL_BUSY_RATES))) {
             control->sample[i].oldest_ms = 0;
             control->busy[control->busy_count++] = i;
         }
     }
 
     rates->next = i;
-    rates->listing = i != UINT32_MAX;
+    rates->listing = i != COUNTER_BITMAP_END;
     control->rates_used = rates->listing ? control->rates_used : rates->used;
 
-    /* After a complete search, adjust the threshold for the next one. */
+    /* After a complete search, double the threshold if too many have reached it, and halve it if
+     * the list has room for all that would qualify then. */
     if (!rates->listing && rates->above > CONTROL_BUSY_RATES) {
         rates->shift++;
     } else if (!rates->listing && rates->half <= CONTROL_BUSY_RATES && rates->shift > 0) {
@@ -285,6 +309,8 @@ uint32_t control_count_rate_limits_in_use(const struct control *control) {
 bool control_each_busy_counter(struct control *control, control_visitor visit, void *arg) {
     enum { VISITS_PER_CALL = 1000 };
 
+    /* A round has two stages, each of which can take several calls: making the list, and visiting
+     * its counters. Begin the next round when both are done. */
     if (control->busy_at == control->busy_count && !control->busy_rates.listing) {
         list_busy_counters(control);
     }
@@ -298,19 +324,19 @@ bool control_each_busy_counter(struct control *control, control_visitor visit, v
     const uint32_t unvisited = control->busy_count - control->busy_at;
     const uint32_t count = MIN(unvisited, VISITS_PER_CALL);
     control->busy_at += count;
-    visit_counter_list(control, control->busy + control->busy_at - count, count, NULL, visit, arg);
+    visit_counter_list(control, control->busy + control->busy_at - count, count,
+                       /* filter = */ NULL, visit, arg);
     return count < unvisited;
 }
 
 /* A filter that accepts every counter, and clears its bit in the set of wanted counters.
  * acquire: the refusals that were counted before the bit was set are visible */
-static bool fetch_and_clear_demand_bits(const struct segment *segment, uint32_t index) {
-    atomic_fetch_and_explicit(&segment->wanted[index / 64], ~(UINT64_C(1) << index % 64),
-                              memory_order_acq_rel);
+static bool clear_wanted_bit(const struct segment *segment, uint32_t index) {
+    atomic_fetch_and_explicit(&segment->wanted[index / COUNTER_BITMAP_BITS],
+                              ~(UINT64_C(1) << index % COUNTER_BITMAP_BITS), memory_order_acq_rel);
     return true;
 }
 
 void control_each_refused_counter(struct control *control, control_visitor visit, void *arg) {
-    visit_counter_set(control, control->handle->segment.wanted, fetch_and_clear_demand_bits, visit,
-                      arg);
+    visit_counter_set(control, control->handle->segment.wanted, clear_wanted_bit, visit, arg);
 }
