@@ -1,6 +1,18 @@
 /* SPDX-License-Identifier: MIT */
-/* One attempt to acquire the slots of a connection (attempt.h): yield to the callers that come
- * first, try, and after a refusal find the counter that is to blame. */
+/*
+ * One attempt to acquire the slots of a connection, with fairness among callers.
+ * try_acquire_all(), at the end of this file, takes these steps:
+ *
+ * 1. It refuses the caller if a pace holds its mail, and its turn has not come (paces.h).
+ * 2. It yields to callers that come first: those with priority (priority.h), a waiter for which
+ *    a free slot is claimed (wait.h), and a large message that has claimed capacity
+ *    (rate_claim.h).
+ * 3. It acquires all counters or none (all_or_nothing.h).
+ * 4. After a refusal, it finds the counter that is to blame, and registers the caller there.
+ *
+ * A `position` is the place of a counter in the connection's slotshare_counters. Every caller
+ * has a struct waiter, even one that does not wait.
+ */
 #include "shm/api/slots/attempt.h"
 
 #include "shm/api/pacing.h"
@@ -37,10 +49,11 @@ bool waiter_has_priority(const slotshare *handle, const slotshare_counters *coun
     return (waiter->priority >> position & 1) != 0;
 }
 
-/* Return whether the caller must leave the counter at `position` to priority callers, or to the
- * others. If it was woken for a slot there, it passes that slot on. */
-static bool must_yield_to_priority(const slotshare *handle, const slotshare_counters *counters,
-                                   struct waiter *waiter, uint32_t position) {
+/* Leave the counter at `position` to priority callers, or to the others, if it is their turn. If
+ * this caller was woken for a slot there, it passes that slot on.
+ * @return true: the caller has yielded, and must not acquire */
+static bool yield_to_priority(const slotshare *handle, const slotshare_counters *counters,
+                              struct waiter *waiter, uint32_t position) {
     struct counter *entry = counter_entry_at(handle, counters, position);
     if (priority_load_state(entry) == 0 || position < waiter->acquired.count) {
         return false;
@@ -60,7 +73,9 @@ static bool must_yield_to_priority(const slotshare *handle, const slotshare_coun
     return true;
 }
 
-/* Note that a caller has its slots. If that ends the turn of its kind, wake the next waiter. */
+/* Note that a caller has its slots. That ends the claim of its message, and advances the
+ * priority of each counter. If the turn passes between priority callers and the others, wake the
+ * next waiter. */
 static void record_caller_served(const slotshare *handle, const slotshare_counters *counters,
                                  struct waiter *waiter) {
     for (uint32_t i = 0; i < counters->count; i++) {
@@ -85,11 +100,14 @@ static void record_caller_served(const slotshare *handle, const slotshare_counte
     }
 }
 
-/* Return whether the free slot of this counter is claimed for another caller. A limit that is only
- * observed has no waiters, so an old claim does not matter there. A caller that does not wait may
- * take a claimed slot once in each round (wait.h). */
-static bool free_slot_is_reserved_for_other(const slotshare *handle, struct thread *self,
-                                            const struct waiter *waiter, struct counter *entry) {
+/* Leave the free slot of this counter alone if it is claimed for another caller.
+ * @return false: the caller may acquire, because
+ *   - it is the waiter that was woken, or the slot is not claimed; or
+ *   - the limit is only observed, and so has no waiters; or
+ *   - it does not wait, and has now used its one chance in this round to take such a slot (wait.h)
+ */
+static bool yield_claimed_slot(const slotshare *handle, struct thread *self,
+                               const struct waiter *waiter, struct counter *entry) {
     /* relaxed: affects only the order of callers, not how many slots they acquire */
     return !waiter->woken && wait_free_slot_is_claimed(entry) &&
            !(atomic_load_explicit(&entry->cap, memory_order_relaxed) & CAP_OBSERVE) &&
@@ -97,11 +115,12 @@ static bool free_slot_is_reserved_for_other(const slotshare *handle, struct thre
             !wait_may_bypass_waiters(entry, &self->pass));
 }
 
-/* Return whether another caller comes first at the counter at `position`. */
-static bool must_yield_to_other_caller(const slotshare *handle, struct thread *self,
-                                       const slotshare_counters *counters, struct waiter *waiter,
-                                       uint32_t position) {
-    if (must_yield_to_priority(handle, counters, waiter, position)) {
+/* Let another caller go first at the counter at `position`, if one is entitled to.
+ * @return true: this caller has yielded, and must not acquire */
+static bool yield_to_other_caller(const slotshare *handle, struct thread *self,
+                                  const slotshare_counters *counters, struct waiter *waiter,
+                                  uint32_t position) {
+    if (yield_to_priority(handle, counters, waiter, position)) {
         return true;
     }
     if (position >= count_connection_limits(counters)) {
@@ -112,7 +131,7 @@ static bool must_yield_to_other_caller(const slotshare *handle, struct thread *s
     }
 
     struct counter *entry = counter_entry_at(handle, counters, position);
-    return free_slot_is_reserved_for_other(handle, self, waiter, entry);
+    return yield_claimed_slot(handle, self, waiter, entry);
 }
 
 /* ---- trying ---- */
@@ -139,7 +158,7 @@ static int try_acquire_under_current_limits(slotshare *handle, struct thread *se
     }
 
     for (uint32_t i = 0; i < counters->count; i++) {
-        if (must_yield_to_other_caller(handle, self, counters, waiter, i)) {
+        if (yield_to_other_caller(handle, self, counters, waiter, i)) {
             waiter->refused = i;
             return SLOTSHARE_FULL;
         }
@@ -185,7 +204,8 @@ static uint64_t expected_rate_delay(const slotshare *handle, const struct thread
 
     const enum shortage shortage =
         demand_classify_shortage(handle, counters, position, waiter->recipients);
-    return shortage == SHORT_OF_SHARE ? 1 : delay_ms;
+    enum { SHORTEST_DELAY_MS = 1 };
+    return shortage == SHORT_OF_SHARE ? SHORTEST_DELAY_MS : delay_ms;
 }
 
 /* After a refusal, return the position of the counter that really holds the caller back. The steps
@@ -221,7 +241,7 @@ static uint32_t find_blocking_counter(const slotshare *handle, struct thread *se
         }
     }
 
-    /* The lowest limit of connections that is full. */
+    /* If no rate limit delays it, the first limit of connections that is full. */
     for (uint32_t i = waiter->acquired.count;
          found == counters->count && i < count_connection_limits(counters); i++) {
         if (!counter_admits_now(handle, self, counters, i, waiter->recipients)) {
@@ -241,7 +261,7 @@ static bool message_is_too_large_for_now(const slotshare *handle, const struct t
         return false;
     }
     return !counter_admits_now(handle, self, counters, position, recipients) &&
-           counter_admits_now(handle, self, counters, position, 1);
+           counter_admits_now(handle, self, counters, position, /* recipients = */ 1);
 }
 
 /* A message that is too large for now has no priority over those that fit. */
@@ -249,14 +269,15 @@ void waiter_register_priority(const slotshare *handle, const struct thread *self
                               const slotshare_counters *counters, uint32_t position,
                               uint32_t recipients, bool listed) {
     if (message_is_too_large_for_now(handle, self, counters, position, recipients)) {
-        priority_withdraw_waiter(counter_entry_at(handle, counters, position), listed, false);
+        priority_withdraw_waiter(counter_entry_at(handle, counters, position), listed,
+                                 /* more_are_waiting = */ false);
     } else {
         priority_note_refused(counter_entry_at(handle, counters, position), listed);
     }
 }
 
-/* A caller that does not wait never comes back to withdraw its priority. So it gets none while
- * another limit is full at which it has no priority. Return whether that is so. */
+/* Return whether a caller that does not wait is also refused by another limit, at which it has
+ * no priority. It then gets no priority at all, because it never comes back to withdraw that. */
 static bool is_blocked_by_other_limit(const slotshare *handle, const struct thread *self,
                                       const slotshare_counters *counters, struct waiter *waiter) {
     for (uint32_t i = 0; !waiter->will_wait && i < counters->count; i++) {
@@ -275,18 +296,18 @@ static uint64_t count_acquires_at_full_limits(const slotshare *handle, const str
     uint64_t sum = 0;
     for (uint32_t i = 0; i < count_connection_limits(counters); i++) {
         const struct counter *entry = counter_entry_at(handle, counters, i);
-        if (!counter_admits_now(handle, self, counters, i, 1) &&
+        if (!counter_admits_now(handle, self, counters, i, /* recipients = */ 1) &&
             counter_in_use(&handle->segment, entry) > 0) {
-            /* relaxed: affects only the order of callers */
+            /* The 1 keeps the sum from being 0. relaxed: affects only the order of callers */
             sum += 1 + atomic_load_explicit(&entry->takes, memory_order_relaxed);
         }
     }
     return sum;
 }
 
-/* A thread that does not wait can be refused for many messages in turn, but has only one claim. So
- * it stays with the message that it tracks, unless this one is as large and at one of its limits.
- */
+/* Return whether the thread's claim must stay with another message. A thread that does not wait
+ * can be refused for many messages in turn, but has only one claim. That passes to the present
+ * message only if this is at least as large, and is refused by one of the same limits. */
 static bool tracks_other_message(const struct thread *self, const struct waiter *waiter,
                                  const struct rate_claim *claim, const struct counter *entry,
                                  uint32_t cost) {
@@ -329,7 +350,7 @@ static void track_refused_large_message(const slotshare *handle, const struct th
     }
 }
 
-/* Choose the counter that has refused the caller, and tell the other callers what it waits for. */
+/* Choose the counter that has refused the caller, and show the others what it waits for. */
 static void record_blocking_counter(const slotshare *handle, struct thread *self,
                                     const slotshare_counters *counters, struct waiter *waiter) {
     /* Bring the throttles up to date, because a refused caller takes their steps (throttle.h). */
@@ -348,6 +369,8 @@ static void record_blocking_counter(const slotshare *handle, struct thread *self
     track_refused_large_message(handle, self, counters, waiter);
     demand_record_message_size(handle, counters, waiter);
 
+    /* A priority caller announces itself. An ordinary one does so only if the counter has a
+     * priority state already, so that it gets its turn. */
     const bool listed = waiter_has_priority(handle, counters, waiter, waiter->refused);
     bool takes_part_in_priority;
     if (listed) {
@@ -369,6 +392,7 @@ struct pace_hold find_pace_of_names(const slotshare *handle, struct thread *self
                                     struct ruleset_match *match) {
     const uint64_t generation = streams_generation(&handle->segment);
     if (!pacing_knows_stream(&handle->segment, connection)) {
+        /* The sum stops matching for other names, and as soon as another stream is refused. */
         self->unpaced[key % COUNTER_CACHE_ENTRIES] = key + generation;
         return (struct pace_hold){0};
     }
@@ -380,9 +404,9 @@ struct pace_hold find_pace_of_names(const slotshare *handle, struct thread *self
  * @param position  gets the position of that counter; counters->count: it counts only messages */
 COLD static struct pace_hold find_pace(const slotshare *handle, struct thread *self,
                                        const slotshare_counters *counters, uint32_t *position) {
-    char text[SLOTSHARE_NAMES_MAX + 3];
+    char text[UNPACKED_NAMES_SIZE];
     struct ruleset_match match;
-    uint32_t index = UINT32_MAX;
+    uint32_t index = UINT32_MAX; /* matches no position if the pace's counter is not in the table */
     uint32_t generation;
 
     const struct slotshare_connection connection = unpack_connection_names(counters, text);
@@ -404,7 +428,9 @@ COLD static struct pace_hold find_pace(const slotshare *handle, struct thread *s
     return (struct pace_hold){0};
 }
 
-/* The caller claims no priority at the pace's counter, where that would hold up other streams. */
+/* Refuse a caller whose turn has not come. It claims no priority at the pace's counter, where
+ * that would hold up other streams.
+ * @param position  from find_pace() */
 COLD static int refuse_by_pace(const slotshare_counters *counters, struct waiter *waiter,
                                struct pace_hold pace, uint32_t position) {
     waiter->paced_by = pace;
@@ -417,9 +443,9 @@ COLD static int refuse_by_pace(const slotshare_counters *counters, struct waiter
 /* ---- the whole attempt ---- */
 
 /* Try, and try again whenever an override has ended and could be removed. */
-static int try_acquire_after_expired_overrides(slotshare *handle, struct thread *self,
-                                               const slotshare_counters *counters,
-                                               struct waiter *waiter, slotshare_slot *out) {
+static int try_acquire_removing_expired_overrides(slotshare *handle, struct thread *self,
+                                                  const slotshare_counters *counters,
+                                                  struct waiter *waiter, slotshare_slot *out) {
     for (;;) {
         waiter->refused = 0;
         const int result = try_acquire_under_current_limits(handle, self, counters, waiter, out);
@@ -449,7 +475,7 @@ int try_acquire_all(slotshare *handle, struct thread *self, const slotshare_coun
         return refuse_by_pace(counters, waiter, pace, pace_position);
     }
 
-    int result = try_acquire_after_expired_overrides(handle, self, counters, waiter, out);
+    int result = try_acquire_removing_expired_overrides(handle, self, counters, waiter, out);
     if (result == SLOTSHARE_FULL) {
         record_blocking_counter(handle, self, counters, waiter);
     } else if (result == SLOTSHARE_OK && !waiter->only_checks) {
@@ -464,7 +490,7 @@ int try_acquire_all(slotshare *handle, struct thread *self, const slotshare_coun
         result = result_code_for_stale_counters(handle, counters);
     }
     if (result != SLOTSHARE_OK && result != SLOTSHARE_FULL) {
-        release_acquired_slots(handle, self, &waiter->acquired, 0);
+        release_acquired_slots(handle, self, &waiter->acquired, /* keep = */ 0);
     }
     if (result == SLOTSHARE_OK && !limits_are_current(handle, counters)) {
         return undo_stale_acquire(handle, *out);

@@ -1,6 +1,14 @@
 /* SPDX-License-Identifier: MIT */
-/* Record that a caller was refused, and tell the bridge of which counters it needs larger shares.
- * See demand.h. */
+/*
+ * Record that a caller was refused, and let the bridge know of which counters it needs larger
+ * shares.
+ *
+ * In a cluster, each host may use only its share of a limit, and the bridge asks the coordinator
+ * for more. A refused worker sets the counter's bit in the bitmap `wanted`, and rings the
+ * doorbell, a futex on which the bridge sleeps. The bridge then reads the counter's refusals and
+ * waiters (shm/control/demand.c). A `position` is the place of a counter among those of the
+ * connection.
+ */
 #include "shm/api/slots/demand.h"
 
 #include "shm/api/readonly_view.h"
@@ -68,20 +76,22 @@ static bool caller_needs_earlier_counters_too(const slotshare *handle,
  * before the one that has refused it, unless that slot would only stay idle. */
 void demand_request_needed_shares(const slotshare *handle, const slotshare_counters *counters,
                                   const struct waiter *waiter, uint32_t refused) {
+    /* The time is needed only for earlier counters. */
     uint32_t now = refused > 0 ? (uint32_t)clock_coarse() : 0;
+    const uint32_t first =
+        caller_needs_earlier_counters_too(handle, counters, waiter, refused) ? 0 : refused;
 
-    for (uint32_t i =
-             caller_needs_earlier_counters_too(handle, counters, waiter, refused) ? 0 : refused;
-         i <= refused; i++) {
+    for (uint32_t i = first; i <= refused; i++) {
         struct counter *entry = counter_entry_at(handle, counters, i);
         /* relaxed: constant while the rule set is the same */
         uint64_t cap = atomic_load_explicit(&entry->cap, memory_order_relaxed);
-        if (cap & CAP_NODE || cap_share(cap) == CAP_UNLIMITED) {
-            continue;
+        if ((cap & CAP_NODE) != 0 || cap_share(cap) == CAP_UNLIMITED) {
+            continue; /* it has no shares */
         }
 
         if (i < refused) {
-            /* relaxed: request_larger_share() publishes it. The time is never 0 */
+            /* This counter has not refused the caller, so note when it was needed. 0 means never,
+             * so store 1 instead. relaxed: request_larger_share() publishes it */
             atomic_store_explicit(&entry->needed, now + (now == 0), memory_order_relaxed);
         }
         request_larger_share(&handle->segment, counters->counter[i].index);
@@ -104,6 +114,8 @@ void demand_record_message_size(const slotshare *handle, const slotshare_counter
 void demand_record_refusal(slotshare *handle, struct thread *self,
                            const slotshare_counters *counters, const struct waiter *waiter,
                            uint32_t position) {
+    /* The thread remembers its last refusal in `full` and its related fields, so that it can be
+     * explained later. No share helps against a pace. */
     self->full_pace = waiter->paced_by;
     increment_statistic(&counter_entry_at(handle, counters, position)->refusals);
     if (waiter->paced_by.row != NULL) {

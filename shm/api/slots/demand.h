@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
-/** When a caller is refused a slot, tell the bridge which counters it needs, so that the bridge
+/** When a caller is refused a slot, let the bridge know which counters it needs, so that the bridge
  * asks the coordinator for larger shares of them. */
 #include "shm/api/slots/all_or_nothing.h"
 

@@ -1,7 +1,12 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * slotshare_excess(): tell a worker whether it must close its connection, because this host's share
- * has fallen below the number of open connections. limits/excess.h explains which slots are chosen.
+ * slotshare_excess(): let a worker find out whether it must close its connection, because this
+ * host's share has fallen below the number of open connections.
+ *
+ * If a counter is n slots above the share, its n oldest slots are in excess
+ * (shm/limits/excess.h). Slots are not marked, so each worker works that out for itself: it
+ * collects the ages of the counter's slots, selects the n-th oldest, and compares its own slot
+ * with that. The thread caches the result for as long as the counter does not change.
  */
 #include "shm/limits/excess.h"
 
@@ -32,15 +37,15 @@ static struct slot_age age_of_slot(const struct segment *segment, uint32_t slot)
 /* Collect the slots of a counter. Slots that are being released count until they are free, which
  * can hide for a moment that another one is in excess.
  * @return their number, at most `capacity` */
-static uint32_t collect_slot_ages(const struct segment *segment, uint32_t counter,
+static uint32_t collect_slot_ages(const struct segment *segment, uint32_t index,
                                   struct slot_age *ages, uint32_t capacity) {
-    const uint32_t count = slot_count(segment);
+    const uint32_t slot_records = slot_count(segment);
     uint32_t found = 0;
 
-    for (uint32_t i = 0; i < count && found < capacity; i++) {
+    for (uint32_t i = 0; i < slot_records && found < capacity; i++) {
         const struct slot *slot = &segment->slots[i];
         if (slot_state(atomic_load_explicit(&slot->word, memory_order_relaxed)) != SLOT_FREE &&
-            atomic_load_explicit(&slot->counter, memory_order_relaxed) == counter) {
+            atomic_load_explicit(&slot->counter, memory_order_relaxed) == index) {
             ages[found++] = age_of_slot(segment, i);
         }
     }
@@ -85,8 +90,10 @@ static struct slot_age quickselect_by_age(struct slot_age *ages, int64_t count, 
     return ages[rank];
 }
 
-/* Find out which slots of this counter are in excess, unless the cached result is still valid.
- * @param excess  their number */
+/* Find out which slots of this counter are in excess, and store that in *cache, unless the
+ * cached result is still valid.
+ * @param excess  their number, as the caller has just read it
+ * @return SLOTSHARE_OK; SLOTSHARE_ESYSTEM: no memory */
 static int find_excess_slots(const struct segment *segment, uint32_t index, uint32_t excess,
                              struct excess_known *cache) {
     const struct counter *counter = &segment->counters[index];
@@ -108,20 +115,20 @@ static int find_excess_slots(const struct segment *segment, uint32_t index, uint
     uint32_t found = collect_slot_ages(segment, index, ages, capacity);
 
     /* Count the excess again, because a slot that was released meanwhile has lowered it. */
-    excess = excess_slot_count(segment, counter);
-    excess = excess < found ? excess : found;
+    const uint32_t recounted = excess_slot_count(segment, counter);
+    const uint32_t count = MIN(recounted, found);
 
-    *cache = (struct excess_known){.counter = index + 1, .count = excess, .word = word, .cap = cap};
-    if (excess > 0) {
-        cache->last = quickselect_by_age(ages, found, excess - 1);
+    *cache = (struct excess_known){.counter = index + 1, .count = count, .word = word, .cap = cap};
+    if (count > 0) {
+        cache->last = quickselect_by_age(ages, found, count - 1);
     }
     free(ages);
     return SLOTSHARE_OK;
 }
 
 /* Check one slot. @return as slotshare_excess() */
-static int slot_is_excess(const struct segment *segment, uint32_t slot, struct excess_known *cache,
-                          uint64_t *deadline) {
+static int check_slot_for_excess(const struct segment *segment, uint32_t slot,
+                                 struct excess_known *cache, uint64_t *deadline) {
     uint32_t index = atomic_load_explicit(&segment->slots[slot].counter, memory_order_relaxed);
     const struct counter *counter = counter_at(segment, index);
     if (counter == NULL) {
@@ -134,6 +141,7 @@ static int slot_is_excess(const struct segment *segment, uint32_t slot, struct e
         return SLOTSHARE_OK;
     }
 
+    /* The slot is in excess unless it is younger than the last one that is. */
     int result = find_excess_slots(segment, index, excess, cache);
     if (result != SLOTSHARE_OK || cache->count == 0 ||
         slot_is_older(cache->last, age_of_slot(segment, slot))) {
@@ -145,7 +153,7 @@ static int slot_is_excess(const struct segment *segment, uint32_t slot, struct e
 }
 
 /* Check the counters that count the connection only since a change of the limits (recount.h).
- * @return as slot_is_excess() */
+ * @return as check_slot_for_excess() */
 static int check_excess_after_limit_change(slotshare *handle, const struct slot *record,
                                            uint64_t *deadline) {
     uint32_t index;
@@ -188,10 +196,11 @@ int slotshare_excess(slotshare *handle, slotshare_slot slot, uint64_t *deadline_
         result = check_excess_after_limit_change(handle, &segment->slots[record[0]], &deadline);
     }
 
-    /* One exceeded counter is enough, but check all of them to find the earliest deadline. */
+    /* One exceeded counter is enough, but check all of them to find the earliest deadline. An
+     * error, which is negative, ends the search. */
     for (uint32_t i = 0; result >= 0 && i <= slot_linked_count(slot.tag); i++) {
         uint64_t slot_deadline = UINT64_MAX;
-        const int slot_result = slot_is_excess(segment, record[i], cache, &slot_deadline);
+        const int slot_result = check_slot_for_excess(segment, record[i], cache, &slot_deadline);
         if (slot_result != SLOTSHARE_OK) {
             result = slot_result;
         }

@@ -1,6 +1,14 @@
 /* SPDX-License-Identifier: MIT */
-/* Scan the open connections, to decide whether a waiter should keep what it has got while it waits
- * for another limit. See hold_and_wait.h. */
+/*
+ * Decide whether a waiter should keep what it has got of one limit while it waits for another.
+ *
+ * Keeping protects the waiter from starvation, but blocks other mail. It is useless if the
+ * awaited limit is nested in the kept one, because every connection that ends then frees a slot
+ * of both. This file finds that out from the open connections: the limits are not nested if some
+ * connection holds the awaited one without counting in the kept one.
+ *
+ * The scans take no lock. They affect only the order of callers, so their reads are relaxed.
+ */
 #include "shm/api/slots/hold_and_wait.h"
 
 #include <string.h>
@@ -61,7 +69,7 @@ bool hold_and_wait_keeps_slots(const struct segment *segment, const slotshare_co
                                uint32_t position, uint32_t kept) {
     uint32_t open_count[SLOTSHARE_COUNTERS_MAX] = {0}; /* the open connections of each counter */
     /* Bit i: a connection holds the awaited counter, but has no slot of the one at position i. */
-    uint32_t outside = 0;
+    uint32_t not_nested = 0;
     bool is_awaited_held = false;
     struct open_connection open;
 
@@ -72,11 +80,12 @@ bool hold_and_wait_keeps_slots(const struct segment *segment, const slotshare_co
         for (uint32_t i = 0; i < position; i++) {
             const bool holds_earlier = connection_holds_counter(&open, counters->counter[i].index);
             open_count[i] += holds_earlier;
-            outside |= (uint32_t)(holds_awaited && !holds_earlier) << i;
+            not_nested |= (uint32_t)(holds_awaited && !holds_earlier) << i;
         }
     }
 
-    /* Slots that belong to neither an open connection nor the caller are reserved by others. */
+    /* Slots that belong to neither an open connection nor the caller are reserved by other waiters.
+     * Keep nothing if these are more than one for each KEPT_ONE_IN open connections. */
     for (uint32_t i = 0; i < position; i++) {
         const struct counter *counter = &segment->counters[counters->counter[i].index];
         const uint32_t in_use =
@@ -86,8 +95,9 @@ bool hold_and_wait_keeps_slots(const struct segment *segment, const slotshare_co
         }
     }
 
-    /* Keeping helps only if the awaited limit is nested in none of the earlier ones. */
-    return is_awaited_held && outside == (1u << position) - 1;
+    /* Keeping helps only if the awaited limit is nested in none of the earlier ones, so if the bits
+     * of all positions before it are set. */
+    return is_awaited_held && not_nested == (1u << position) - 1;
 }
 
 /* Return whether the rate limit with this name counts the connection or its messages; true also if
@@ -97,8 +107,9 @@ static bool rate_limit_counts_connection(const struct segment *segment,
                                          const char *name) {
     struct ruleset_matches matches;
 
-    for (int pass = 0; pass < 2; pass++) {
-        const bool is_message = pass != 0;
+    enum { OF_CONNECTION, OF_MESSAGES, KINDS };
+    for (int kind = OF_CONNECTION; kind < KINDS; kind++) {
+        const bool is_message = kind != OF_CONNECTION;
         if (caps_resolve_connection(segment, connection, is_message, &matches, NULL) !=
             SLOTSHARE_OK) {
             return true;
@@ -115,12 +126,13 @@ static bool rate_limit_counts_connection(const struct segment *segment,
 
 bool hold_and_wait_keeps_rate(const struct segment *segment, uint32_t awaited, uint32_t rate) {
     char name[SLOTSHARE_COUNTER_MAX + 1];
-    char text[SLOTSHARE_NAMES_MAX + 3];
+    char text[UNPACKED_NAMES_SIZE];
     struct slotshare_connection connection;
     struct open_connection open;
     const bool has_name = counter_name(segment, rate, name) > 0;
 
-    /* Keeping helps if a connection holds the awaited limit without counting in the rate limit. */
+    /* Keeping helps if a connection holds the awaited limit without counting in the rate limit.
+     * Check only a few connections, and none if the rate limit has left the table. */
     uint32_t checks_left = has_name ? RESOLVED_MAX : 0;
     for (uint32_t next = 0; checks_left > 0 && next_open_connection(segment, &next, &open);) {
         if (!connection_holds_counter(&open, awaited) ||

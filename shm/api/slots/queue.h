@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
-/** Let callers that know nothing of each other share a queue: each is told of its own result. */
+/** Let callers that know nothing of each other share a queue: each is notified of its result. */
 #include <stdbool.h>
 
 #include <slotshare/slotshare.h>

@@ -1,7 +1,12 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * slotshare_release(): release the slots that a connection holds, one for each of its limits, and
- * wake the next waiter of each.
+ * slotshare_release(): release the slots that a connection holds, one for each of its limits,
+ * and wake the next waiter of each.
+ *
+ * The caller has only the slot that identifies the connection. Its tag says how many others are
+ * linked to it (all_or_nothing.h). The identifying slot is released first, by a compare-and-swap
+ * on its tag, so a connection cannot be released twice. Freed records go to the thread's stash,
+ * from which its next acquire takes them.
  */
 #include "shm/api/slots/all_or_nothing.h"
 #include "shm/wait/wait.h"
@@ -14,6 +19,7 @@ static int find_linked_slots(const slotshare *handle, slotshare_slot slot,
     uint32_t record[SLOTSHARE_COUNTERS_MAX];
     int result = slot_find_all_of_connection(&handle->segment, slot, record);
 
+    /* record[0] is the identifying slot. The present word of each other slot is its tag. */
     for (uint32_t i = 1; result == SLOTSHARE_OK && i <= slot_linked_count(slot.tag); i++) {
         others->record[others->count] = record[i];
         others->tag[others->count++] =
@@ -52,7 +58,7 @@ __attribute__((noinline)) static int release_slow_path(slotshare *handle, slotsh
 
     handle_free_slot_record(handle, self, (uint32_t)slot.record);
     wait_wake_one(&handle->segment, counter);
-    release_acquired_slots(handle, self, &others, 0);
+    release_acquired_slots(handle, self, &others, /* keep = */ 0);
     return SLOTSHARE_OK;
 }
 
@@ -64,7 +70,9 @@ HOT int slotshare_release(slotshare *handle, slotshare_slot slot) {
     struct thread *self;
     /* The fast path is for a single slot that this thread has acquired, if its stash has space for
      * the record. Such a slot needs no further check that it belongs to this process, because all
-     * slots of an owner record are released before another process gets that record. */
+     * slots of an owner record are released before another process gets that record.
+     * The lower half of a tag has the owner, the state and the number of linked slots. So it equals
+     * self->held only for a slot of this owner record that has no others linked to it. */
     if (UNLIKELY(!handle_get_cached_thread_state(handle, &self) ||
                  self->stashed == SLOT_STASH_MAX || (uint32_t)slot.tag != self->held ||
                  slot.record >= slot_count(&handle->segment))) {

@@ -1,6 +1,16 @@
 /* SPDX-License-Identifier: MIT */
-/* Wait until all counters of a connection admit it: sleep at one of them, move to another one if
- * that refuses, and reserve slots if moving alone would starve the caller. See waiter.h. */
+/*
+ * Wait until all counters of a connection admit it.
+ *
+ * A waiter sleeps at one counter, waiter.position, and holds no slots. When that counter admits
+ * it but another one refuses, it moves to that one. Callers that need only one of the counters
+ * could starve it in this way. So after FUTILE_MOVES such moves, it begins a reservation: until
+ * waiter.keeps_until, it keeps its slots of the earlier counters (kept_slots), or claims
+ * capacity of the rate limit that it has left (keeps_rate, which is that position + 1).
+ *
+ * waiter_wait() is the loop of a thread. A queue (queue.c) calls the same steps from its own
+ * loop.
+ */
 #include "shm/api/slots/waiter.h"
 
 #include <poll.h>
@@ -38,7 +48,7 @@ static void stop_waiting_at_counter(slotshare *handle, const slotshare_counters 
 void waiter_stop_waiting(slotshare *handle, struct thread *self, const slotshare_counters *counters,
                          struct waiter *waiter) {
     stop_waiting_at_counter(handle, counters, waiter);
-    release_acquired_slots(handle, self, &waiter->acquired, 0);
+    release_acquired_slots(handle, self, &waiter->acquired, /* keep = */ 0);
     if (waiter->will_wait && counters->rates > 0) {
         rate_claim_withdraw(waiter->claim);
     }
@@ -59,6 +69,7 @@ static void begin_reservation_if_due(const slotshare *handle, const slotshare_co
 
     if (waiter->futile_moves >= FUTILE_MOVES || has_claim ||
         waiter_has_priority(handle, counters, waiter, waiter->refused)) {
+        /* The time doubles with each earlier reservation that has run out. */
         waiter->keeps_until = clock_boot() + ((uint64_t)KEEP_MS << waiter->lapsed);
     }
 }
@@ -75,7 +86,8 @@ static bool should_keep_rate_capacity(const slotshare *handle, const slotshare_c
     if (waiter->refused >= count_connection_limits(counters)) {
         return false;
     }
-    if (demand_classify_shortage(handle, counters, waiter->refused, 1) == SHORT_CLOSED) {
+    if (demand_classify_shortage(handle, counters, waiter->refused, /* recipients = */ 1) ==
+        SHORT_CLOSED) {
         return false;
     }
     if (has_claim) {
@@ -90,22 +102,24 @@ static bool should_keep_rate_capacity(const slotshare *handle, const slotshare_c
 static void move_to_refusing_counter(slotshare *handle, struct thread *self,
                                      const slotshare_counters *counters, struct waiter *waiter) {
     const struct segment *segment = &handle->segment;
-    const uint32_t index = counters->counter[waiter->position].index;
+    const uint32_t left_index = counters->counter[waiter->position].index;
     struct counter *entry = counter_entry_at(handle, counters, waiter->position);
     const enum priority_turn turn = priority_whose_turn(entry);
     const bool has_claim = waiter->claim->counter == entry && waiter->claim->word != 0;
 
     begin_reservation_if_due(handle, counters, waiter, has_claim);
-    const bool keeps_rate = should_keep_rate_capacity(handle, counters, waiter, index, has_claim);
+    const bool keeps_rate =
+        should_keep_rate_capacity(handle, counters, waiter, left_index, has_claim);
     if (has_claim && !keeps_rate) {
         rate_claim_withdraw(waiter->claim);
     }
     waiter->keeps_rate = keeps_rate ? waiter->position + 1 : 0;
 
+    /* Its priority and its place in line apply only where it waits, so give them up here. */
     if (priority_load_state(entry) != 0) {
         priority_withdraw_waiter(entry,
                                  waiter_has_priority(handle, counters, waiter, waiter->position),
-                                 fairness_count_priority_waiters(segment, index) > 0);
+                                 fairness_count_priority_waiters(segment, left_index) > 0);
     }
     stop_waiting_at_counter(handle, counters, waiter);
     if (turn != priority_whose_turn(entry) && counter_may_admit(handle, entry)) {
@@ -188,7 +202,7 @@ uint64_t waiter_max_sleep_ms(const slotshare *handle, const struct thread *self,
     }
 
     if (wait_ms == 0) {
-        return 1;
+        return 1; /* capacity has come since the refusal */
     }
     return MIN(wait_ms, REAP_EVERY_MS);
 }
@@ -243,6 +257,8 @@ COLD int waiter_wait(slotshare *handle, struct thread *self, const slotshare_cou
 
         /* Register before the try, so that no release between the try and the sleep is missed. */
         uint32_t futex_value = wait_register(entry, WAIT_SLEEPERS);
+        /* A waiter that a release has woken keeps the value from that wake-up, so that
+         * wait_end_and_wake_next() notices any later release. */
         bool was_woken_here = waiter->woken && waiter->slept;
         waiter->futex_value = was_woken_here ? waiter->futex_value : futex_value;
         bool moved;
@@ -265,19 +281,23 @@ COLD int waiter_wait(slotshare *handle, struct thread *self, const slotshare_cou
             demand_request_needed_shares(handle, counters, waiter, waiter->position);
         }
         const uint64_t sleep_ms = waiter_max_sleep_ms(handle, self, counters, waiter);
+
+        /* Sleep until a release, or until the next try is due. */
         self->pass.binding =
             binding + (waiter_has_priority(handle, counters, waiter, waiter->position)
                            ? FAIRNESS_PRIORITY
                            : 0);
 
-        waiter->woken = wait_sleep(entry, &futex_value, &self->pass, &waiter->turn,
-                                   left_ms < sleep_ms ? left_ms : sleep_ms);
+        waiter->woken =
+            wait_sleep(entry, &futex_value, &self->pass, &waiter->turn, MIN(left_ms, sleep_ms));
         waiter->futex_value = futex_value;
         waiter->slept = true;
     }
 
     atomic_store_explicit(&owner->waiting, NONE, memory_order_relaxed);
-    /* Record the last refusal if its pace is not the one that was recorded. */
+
+    /* If a pace has begun or ceased to be the obstacle during the wait, record the refusal again,
+     * so that the thread remembers the last reason. */
     if (result == SLOTSHARE_FULL && self->full_pace.row != waiter->paced_by.row) {
         demand_record_refusal(handle, self, counters, waiter, waiter->position);
     }
