@@ -1,6 +1,17 @@
 /* SPDX-License-Identifier: MIT */
-/* Register processes and threads as owners of slots, each with an owner record in the segment.
- * reclaim_dead.h cleans up after owners that die. */
+/*
+ * Register processes and threads as owners of slots, so that others can reclaim their slots when
+ * they die (reclaim_dead.h).
+ *
+ * Each thread that acquires slots has an owner record in the segment. The first record of a
+ * process is its leader, and the others name that one. Record 0 is never used, so 0 means none.
+ * The process shows that it is alive by a lock on its leader's byte of the lock file, or by its
+ * pid if it cannot open that file (liveness.h).
+ *
+ * A thread attaches at its first call. Its record stays with the process when it ends, for the
+ * next thread. A process that was wrongly taken for dead finds its records changed, and attaches
+ * again.
+ */
 #include "shm/api/owners/owner.h"
 
 #include <errno.h>
@@ -20,18 +31,17 @@
 #include "shm/table/hot.h"
 #include "shm/table/slot.h"
 
-/* The results of attach_to_owner_record(), besides -1 and errno. */
-enum { RECORD_ATTACHED = 0, RECORD_TAKEN = 1 };
+/* The results of attach_to_owner_record(), besides -1 and errno. They are those of
+ * lock_try_exclusive(), which it passes on. */
+enum { RECORD_ATTACHED = 0, RECORD_TAKEN = LOCK_IS_TAKEN };
 
 /* ---- attaching ------------------------------------------------------------------------------- */
-
-/* Each thread has a record in the segment. One lock proves that the whole process is alive. */
 
 _Thread_local struct thread_cache handle_cache;
 
 /* Describe this process in an owner record. relaxed: the values are only displayed, or are
  * hints. */
-static void record_process_name(const struct segment *segment, struct owner *owner) {
+static void describe_process_in_record(const struct segment *segment, struct owner *owner) {
     char command[16] = {0};
     if (host_read_file("/proc/self/comm", command, sizeof command) <= 0) {
         (void)prctl(PR_GET_NAME, command); /* without /proc, use the name of the thread */
@@ -55,7 +65,8 @@ static bool claim_owner_record(const struct segment *segment, uint32_t index, ui
         return false;
     }
 
-    uint64_t claimed = pack_owner_state(owner_generation(state) + 1, leader ? leader : index, kind);
+    uint64_t claimed =
+        pack_owner_state(owner_generation(state) + 1, leader != 0 ? leader : index, kind);
     /* acquire: the record is visible as its last user's recovery left it. seq_cst: the claim comes
      * before any acquire reads the limits generation, see segment_mark_closed(). */
     return atomic_compare_exchange_strong_explicit(&owner->state, &state, claimed,
@@ -80,7 +91,8 @@ static bool claim_owner_record_by_pid(slotshare *handle, uint32_t index) {
         return false;
     }
 
-    if (!claim_owner_record(segment, index, 0, handle->kind)) {
+    /* Now take the record itself. If that fails, remove this process's name again. */
+    if (!claim_owner_record(segment, index, /* leader = */ 0, handle->kind)) {
         atomic_compare_exchange_strong_explicit(&owner->process, &own_id, 0, memory_order_release,
                                                 memory_order_relaxed);
         return false;
@@ -107,7 +119,7 @@ static int attach_to_owner_record(slotshare *handle, int fd, uint32_t index) {
     if (lock_result != 0) {
         return lock_result;
     }
-    if (!claim_owner_record(segment, index, 0, handle->kind)) {
+    if (!claim_owner_record(segment, index, /* leader = */ 0, handle->kind)) {
         lock_unlock_byte(fd, liveness_lock_offset(segment, index));
         return RECORD_TAKEN;
     }
@@ -156,11 +168,11 @@ static bool can_attach_by_pid(slotshare *handle) {
     return file_exists && liveness_process_id(&handle->segment) != 0;
 }
 
-/* Write into the leader's record how others can tell that this process is alive. */
+/* Write into the leader's record how others can find out that this process is alive. */
 static void publish_liveness_info(slotshare *handle, bool has_lock) {
     const struct segment *segment = &handle->segment;
     struct owner *owner = &segment->owners[handle->leader];
-    record_process_name(segment, owner);
+    describe_process_in_record(segment, owner);
 
     if (!has_lock) {
         const bool has_family_lock =
@@ -168,13 +180,13 @@ static void publish_liveness_info(slotshare *handle, bool has_lock) {
                                            &handle->liveness_lock) == 0;
         /* Without that lock, processes in other pid namespaces never take this one for dead. */
         if (has_family_lock) {
-            liveness_record_identity(segment, owner, true);
+            liveness_record_identity(segment, owner, /* has_family_lock = */ true);
         }
     } else if (handle->liveness_lock.kept.inode != 0) {
         /* The lock depends on a descriptor, which the program can close, so name the process, too.
          * release: as in claim_owner_record_by_pid() */
         atomic_store_explicit(&owner->process, liveness_process_id(segment), memory_order_release);
-        liveness_record_identity(segment, owner, false);
+        liveness_record_identity(segment, owner, /* has_family_lock = */ false);
     }
 
     lock_set_in_use_marker(liveness_marker_location(segment), &handle->liveness_lock.marker);
@@ -191,14 +203,14 @@ static int hold_liveness_lock(slotshare *handle, int fd) {
         return SLOTSHARE_ESYSTEM;
     }
 
-    publish_liveness_info(handle, fd >= 0);
+    publish_liveness_info(handle, /* has_lock = */ fd >= 0);
     return SLOTSHARE_OK;
 }
 
 /* Make this process an owner, if it is not one. The caller holds the mutex.
  * @return SLOTSHARE_OK, SLOTSHARE_EOWNERS, SLOTSHARE_EGONE, SLOTSHARE_ESYSTEM. */
 static int register_process_as_owner(slotshare *handle) {
-    if (handle->leader) {
+    if (handle->leader != 0) {
         return SLOTSHARE_OK;
     }
 
@@ -229,7 +241,7 @@ static int register_process_as_owner(slotshare *handle) {
 }
 
 void handle_flush_acquire_statistic(slotshare *handle, struct thread *self) {
-    if (self->uncounted) {
+    if (self->uncounted != 0) {
         /* relaxed: a statistic. It needs an atomic add, because a thread that ends no longer has a
          * slot that keeps others from counting at the same time. */
         atomic_fetch_add_explicit(&handle->segment.counters[self->uncounted_counter - 1].takes,
@@ -239,18 +251,18 @@ void handle_flush_acquire_statistic(slotshare *handle, struct thread *self) {
 }
 
 void handle_detach(slotshare *handle) {
-    if (handle->leader) {
+    if (handle->leader != 0) {
         for (struct thread *thread = handle->threads; thread != NULL; thread = thread->next) {
             handle_flush_acquire_statistic(handle, thread);
         }
 
-        (void)reclaim_all_of_process(&handle->segment, handle->leader, false);
+        (void)reclaim_all_of_process(&handle->segment, handle->leader, /* dead = */ false);
         handle->leader = 0;
     }
     lock_release(&handle->liveness_lock);
 }
 
-static bool owner_record_is_in_use(const slotshare *handle, uint32_t record) {
+static bool record_has_thread(const slotshare *handle, uint32_t record) {
     for (const struct thread *thread = handle->threads; thread != NULL; thread = thread->next) {
         if (thread->owner == record) {
             return true;
@@ -259,17 +271,18 @@ static bool owner_record_is_in_use(const slotshare *handle, uint32_t record) {
     return false;
 }
 
-/* Get an owner record for a thread. The caller holds the mutex. */
+/* Get an owner record for a thread, from the first of three sources that has one. `record` is 0
+ * until then. The caller holds the mutex.
+ * @return SLOTSHARE_OK, SLOTSHARE_EOWNERS */
 static int assign_owner_record(slotshare *handle, struct thread *thread) {
     /* The first thread uses the leader's record. */
-    uint32_t record = owner_record_is_in_use(handle, handle->leader) ? 0 : handle->leader;
+    uint32_t record = record_has_thread(handle, handle->leader) ? 0 : handle->leader;
 
     /* The next ones use those that came from a predecessor (handle_adopt_exited_process()). */
     for (uint32_t i = 1; record == 0 && i < owner_count(&handle->segment); i++) {
-        record = owner_belongs_to_process(&handle->segment, i, handle->leader) &&
-                         !owner_record_is_in_use(handle, i)
-                     ? i
-                     : 0;
+        const bool is_spare = owner_belongs_to_process(&handle->segment, i, handle->leader) &&
+                              !record_has_thread(handle, i);
+        record = is_spare ? i : 0;
     }
 
     /* Otherwise claim a free record. */
@@ -277,7 +290,7 @@ static int assign_owner_record(slotshare *handle, struct thread *thread) {
          record == 0 && i < owner_count(&handle->segment); i++) {
         if (claim_owner_record(&handle->segment, i, handle->leader, handle->kind)) {
             record = i;
-            record_process_name(&handle->segment, &handle->segment.owners[i]);
+            describe_process_in_record(&handle->segment, &handle->segment.owners[i]);
         }
     }
     if (record == 0) {
@@ -309,7 +322,7 @@ static struct thread *reuse_or_create_thread_state(slotshare *handle) {
 }
 
 static void reset_thread_state(struct thread *thread) {
-    thread->owner = 0;
+    thread->owner = OWNER_NOBODY;
     thread->state = UINT64_MAX; /* matches no record */
     thread->stashed = 0;
     thread->uncounted = 0;
@@ -319,7 +332,7 @@ static void reset_thread_state(struct thread *thread) {
  * @param out  the thread's data if it has any, or NULL; set on success */
 static int register_thread_as_owner(slotshare *handle, struct thread **out) {
     const struct owner *leader = &handle->segment.owners[handle->leader];
-    if (handle->leader &&
+    if (handle->leader != 0 &&
         atomic_load_explicit(&leader->state, memory_order_relaxed) != handle->state) {
         /* Another process considered this one dead, and has released its slots. Start again. */
         lock_release(&handle->liveness_lock);
@@ -341,7 +354,7 @@ static int register_thread_as_owner(slotshare *handle, struct thread **out) {
     if (!handle_thread_owns_record(handle, thread)) {
         reset_thread_state(thread);
     }
-    if (!thread->owner) {
+    if (thread->owner == OWNER_NOBODY) {
         result = assign_owner_record(handle, thread);
     }
 
@@ -354,7 +367,7 @@ static int register_thread_as_owner(slotshare *handle, struct thread **out) {
 
         thread->busy = true;
         thread->user = pthread_self();
-        thread->held = (uint32_t)pack_slot_word(thread->owner, 0, SLOT_HELD);
+        thread->held = (uint32_t)pack_slot_word(thread->owner, /* seq = */ 0, SLOT_HELD);
         *out = thread;
     }
     return result;
@@ -442,7 +455,7 @@ void handle_reset_after_fork(slotshare *handle) {
 
 /* ---- succeeding another process -------------------------------------------------------------- */
 
-int handle_adopt_exited_process(slotshare *handle, uint32_t leader, int kept, int fd) {
+int handle_adopt_exited_process(slotshare *handle, uint32_t leader, int kept_fd, int new_fd) {
     struct segment *segment = &handle->segment;
     struct owner *owner = &segment->owners[leader];
     struct lock_held liveness_lock = {0};
@@ -455,17 +468,18 @@ int handle_adopt_exited_process(slotshare *handle, uint32_t leader, int kept, in
     }
 
     /* The try-lock excludes another successor until this one has its own lock. A probe through
-     * `kept` does not see the lock of `kept` itself, so it finds a predecessor that still runs. */
+     * `kept_fd` does not see the lock of `kept_fd` itself, so it finds a predecessor that still
+     * runs. */
     if (!liveness_try_lock_singleton_task(segment, segment_liveness_probe_fd(segment),
                                           &owner->reaper, handle->leader)) {
         errno = EBUSY;
         return SLOTSHARE_ESYSTEM;
     }
 
-    const bool predecessor_is_alive = liveness_is_alive(segment, kept, leader);
+    const bool predecessor_is_alive = liveness_is_alive(segment, kept_fd, leader);
     const bool has_lock = !predecessor_is_alive &&
-                          lock_try_shared(fd, liveness_lock_offset(segment, leader)) == 0 &&
-                          lock_hold_via_mmap(fd, &liveness_lock) == 0;
+                          lock_try_shared(new_fd, liveness_lock_offset(segment, leader)) == 0 &&
+                          lock_hold_via_mmap(new_fd, &liveness_lock) == 0;
     liveness_unlock_singleton_task(&owner->reaper);
     if (!has_lock) {
         errno = predecessor_is_alive ? EBUSY : errno;
@@ -485,7 +499,7 @@ int handle_adopt_exited_process(slotshare *handle, uint32_t leader, int kept, in
             slot_recover(segment, i);
             counter_recover_interrupted_insert(segment, i);
             reclaim_wait_of_owner(segment, &segment->owners[i]);
-            record_process_name(segment, &segment->owners[i]);
+            describe_process_in_record(segment, &segment->owners[i]);
         }
     }
 
@@ -495,6 +509,6 @@ int handle_adopt_exited_process(slotshare *handle, uint32_t leader, int kept, in
 
     /* relaxed: the lock shows that this process lives, so the predecessor's pid is irrelevant */
     atomic_store_explicit(&owner->process, 0, memory_order_relaxed);
-    publish_liveness_info(handle, true);
+    publish_liveness_info(handle, /* has_lock = */ true);
     return SLOTSHARE_OK;
 }

@@ -9,8 +9,8 @@
 /**
  * Give up the owner records of this handle, take over those of a process that has exited, and
  * complete its unfinished operations. The caller holds the mutex, and rebuilds the free list.
- * @param kept  the description of the lock file that keeps the leader's byte locked
- * @param fd    a new description of that file
+ * @param kept_fd  the description of the lock file that keeps the leader's byte locked
+ * @param new_fd   a new description of that file
  * @return SLOTSHARE_OK; otherwise as slotshare_take_over(), and nothing has changed.
  */
-int handle_adopt_exited_process(slotshare *handle, uint32_t leader, int kept, int fd);
+int handle_adopt_exited_process(slotshare *handle, uint32_t leader, int kept_fd, int new_fd);

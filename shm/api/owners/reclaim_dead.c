@@ -1,6 +1,16 @@
 /* SPDX-License-Identifier: MIT */
-/* Find dead processes, and reclaim their slots and owner records. reclaim_dead.h explains why any
- * process can do that, and can be killed in it. */
+/*
+ * Find dead processes, and reclaim their slots and owner records, which is called reaping.
+ *
+ * A process is known by its leader, its first owner record, and has its slot records in whole
+ * chunks. To reap it, another process takes the try-lock in the leader's record, finishes the
+ * operations in which its threads have died, releases the slots in its chunks, and frees its
+ * records, the leader's last. Each step can be repeated, so the next reaper finishes the work of
+ * one that is killed.
+ *
+ * Any process reaps, usually when it is refused a slot. header.reaped limits how often that
+ * happens on a host, and header.visited says where the next pass continues.
+ */
 #include "shm/api/owners/reclaim_dead.h"
 
 #include <sys/stat.h>
@@ -15,8 +25,9 @@
 #include "shm/wait/wait.h"
 
 void reclaim_wait_of_owner(const struct segment *segment, struct owner *owner) {
-    uint32_t waiting = atomic_load_explicit(&owner->waiting, memory_order_relaxed);
-    struct counter *counter = waiting == NONE ? NULL : counter_at(segment, waiting - 1);
+    /* This is the index + 1 of the counter at which the owner waits. */
+    uint32_t awaited = atomic_load_explicit(&owner->waiting, memory_order_relaxed);
+    struct counter *counter = awaited == NONE ? NULL : counter_at(segment, awaited - 1);
     if (counter != NULL) {
         /* The owner may have died after its wake-up, and before it woke the next waiter. */
         wait_wake_all_of_counter(segment, counter);
@@ -54,9 +65,9 @@ void reclaim_owner_record(struct owner *owner) {
     uint64_t state = atomic_load_explicit(&owner->state, memory_order_relaxed);
     atomic_store_explicit(&owner->process, 0, memory_order_relaxed);
     /* release: the next user sees the record as it is now. It continues from the same seq. */
-    atomic_store_explicit(&owner->state,
-                          pack_owner_state(owner_generation(state) + 1, 0, OWNER_FREE),
-                          memory_order_release);
+    atomic_store_explicit(
+        &owner->state, pack_owner_state(owner_generation(state) + 1, /* leader = */ 0, OWNER_FREE),
+        memory_order_release);
 }
 
 uint32_t reclaim_all_of_process(const struct segment *segment, uint32_t leader, bool dead) {
@@ -84,6 +95,7 @@ uint32_t reclaim_all_of_process(const struct segment *segment, uint32_t leader, 
         }
     }
 
+    /* Free the records of its other threads, and stop when all are found. */
     for (uint32_t i = 1; other_threads > 0 && i < owner_count(segment); i++) {
         if (i != leader && owner_belongs_to_process(segment, i, leader)) {
             reclaim_owner_record(&segment->owners[i]);
@@ -98,10 +110,10 @@ uint32_t reclaim_all_of_process(const struct segment *segment, uint32_t leader, 
 }
 
 /* Reclaim all that a process had, if it is dead. @return true: it was dead */
-static bool reap_if_dead(slotshare *handle, struct reaping_pass *pass, uint32_t index) {
+static bool reap_if_dead(slotshare *handle, struct reaping_pass *pass, uint32_t leader) {
     const struct segment *segment = &handle->segment;
-    struct owner *owner = &segment->owners[index];
-    if (liveness_is_alive(segment, pass->fd, index)) {
+    struct owner *owner = &segment->owners[leader];
+    if (liveness_is_alive(segment, pass->fd, leader)) {
         return false;
     }
 
@@ -111,10 +123,10 @@ static bool reap_if_dead(slotshare *handle, struct reaping_pass *pass, uint32_t 
     }
 
     /* Check again: another reaper may have freed the record, and a living process may use it. */
-    bool is_dead = owner_belongs_to_process(segment, index, index) &&
-                   !liveness_is_alive(segment, pass->fd, index);
+    bool is_dead = owner_belongs_to_process(segment, leader, leader) &&
+                   !liveness_is_alive(segment, pass->fd, leader);
     if (is_dead) {
-        uint32_t released = reclaim_all_of_process(segment, index, true);
+        uint32_t released = reclaim_all_of_process(segment, leader, /* dead = */ true);
         atomic_fetch_add_explicit(&segment->header->reaps, 1, memory_order_relaxed);
         atomic_fetch_add_explicit(&segment->header->slots_reaped, released, memory_order_relaxed);
         pass->released += released;
@@ -146,12 +158,15 @@ static bool reap_dead_processes(slotshare *handle, struct reaping_pass *pass, ui
     uint32_t records_left = table_size;
 
     for (; records_left > 0 && visits < max_visits; records_left--, position++) {
+        /* Visit only the leaders of other processes. A leader belongs to its own process. */
         const uint32_t index = position % table_size;
         if (index == 0 || index == handle->leader ||
             !owner_belongs_to_process(segment, index, index)) {
             continue;
         }
 
+        /* position / table_size is the number of the round. So each lock has its turn once in
+         * `parts` rounds. A visit that reaps a process counts as several. */
         const bool check_lock =
             (position / table_size + index) % parts == 0 || liveness_seems_dead(segment, index);
         visits += check_lock && reap_if_dead(handle, pass, index) ? VISITS_PER_DEATH : 1;
@@ -190,11 +205,13 @@ static void close_segment_if_removed(slotshare *handle) {
     }
 }
 
-/* A process that has no record, because all are in use, reaps as a guest. There is one guest at a
- * time, and it must close pass.fd. */
+/* Get the descriptor with which a pass probes for locks; pass.fd is -1 if there is none. A
+ * process that has no owner record, because all are in use, reaps as a guest. There is one guest
+ * at a time, and it must close pass.fd. */
 static struct reaping_pass begin_reaping_pass(slotshare *handle) {
-    struct reaping_pass pass = {.fd = handle->leader ? segment_liveness_probe_fd(&handle->segment)
-                                                     : segment_lock_open(&handle->segment)};
+    struct reaping_pass pass = {.fd = handle->leader != 0
+                                          ? segment_liveness_probe_fd(&handle->segment)
+                                          : segment_lock_open(&handle->segment)};
 
     const bool is_guest = handle->leader == 0;
     if (is_guest && pass.fd >= 0 && lock_try_exclusive(pass.fd, LOCK_GUEST) != 0) {
@@ -204,7 +221,8 @@ static struct reaping_pass begin_reaping_pass(slotshare *handle) {
     return pass;
 }
 
-/* The caller has the handle's mutex.
+/* Run one pass over up to `max_visits` processes, and then recount the carried-over connections
+ * if that is due. The caller has the handle's mutex.
  * @param is_new_second  also do the work that is due once per second */
 static struct reaping_pass reap_with_mutex(slotshare *handle, uint32_t max_visits,
                                            bool is_new_second) {
@@ -225,14 +243,15 @@ static struct reaping_pass reap_with_mutex(slotshare *handle, uint32_t max_visit
         close_segment_if_removed(handle);
     }
     if (self != NULL && recount_run_if_due(&handle->segment, self->owner)) {
-        pass.released++;
+        pass.released++; /* a lower count is as good as a released slot */
     }
     return pass;
 }
 
-/* A "second" is 1,024 ms here. */
+/* Return whether a second has begun between two times. A second is 1,024 ms here. */
 static bool are_in_different_seconds(uint64_t one_ms, uint64_t other_ms) {
-    return one_ms / 1024 != other_ms / 1024;
+    enum { SECOND_MS = 1024 };
+    return one_ms / SECOND_MS != other_ms / SECOND_MS;
 }
 
 struct reaping_pass reclaim_run_reaping_pass(slotshare *handle) {
@@ -269,7 +288,7 @@ COLD uint32_t handle_reap_dead_processes(slotshare *handle, uint64_t min_ms) {
     const struct reaping_pass pass =
         reap_with_mutex(handle, VISITS_PER_PASS, are_in_different_seconds(now, last));
 
-    /* Date an unfinished pass back, so that the next one starts sooner. */
+    /* Date an unfinished pass back, so that the next one starts after a quarter of min_ms. */
     if (pass.is_unfinished) {
         atomic_compare_exchange_strong_explicit(reaped, &now, now - min_ms * 3 / 4,
                                                 memory_order_relaxed, memory_order_relaxed);

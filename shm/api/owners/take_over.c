@@ -36,12 +36,13 @@ static bool process_has_slots(const slotshare *handle) {
     return false;
 }
 
-/* Mark the records of a connection, which has one for each counter.
- * @return false: this handle does not hold it */
+/* Mark the slot records of a connection, which has one for each counter.
+ * @param is_wanted  has a flag for each of the record_count slot records
+ * @return false: this handle does not hold the connection, or it is marked already */
 static bool mark_slots_to_keep(const slotshare *handle, slotshare_slot slot, bool *is_wanted,
-                               uint32_t records) {
+                               uint32_t record_count) {
     uint32_t record[SLOTSHARE_COUNTERS_MAX];
-    if (slot.record >= records || !handle_owns_slot_record(handle, (uint32_t)slot.record)) {
+    if (slot.record >= record_count || !handle_owns_slot_record(handle, (uint32_t)slot.record)) {
         return false;
     }
     if (slot_find_all_of_connection(&handle->segment, slot, record) != SLOTSHARE_OK) {
@@ -52,7 +53,7 @@ static bool mark_slots_to_keep(const slotshare *handle, slotshare_slot slot, boo
     }
 
     for (uint32_t i = 0; i <= slot_linked_count(slot.tag); i++) {
-        if (record[i] < records) {
+        if (record[i] < record_count) {
             is_wanted[record[i]] = true;
         }
     }
@@ -60,9 +61,10 @@ static bool mark_slots_to_keep(const slotshare *handle, slotshare_slot slot, boo
 }
 
 /* Release the other slots, and rebuild the free list, which died with the predecessor. */
-static void release_unmarked_slots(slotshare *handle, const bool *is_wanted, uint32_t records) {
+static void release_unmarked_slots(slotshare *handle, const bool *is_wanted,
+                                   uint32_t record_count) {
     const struct segment *segment = &handle->segment;
-    for (uint32_t i = 0; i < records; i++) {
+    for (uint32_t i = 0; i < record_count; i++) {
         if (is_wanted[i] || !handle_owns_slot_record(handle, i)) {
             continue;
         }
@@ -77,21 +79,25 @@ static void release_unmarked_slots(slotshare *handle, const bool *is_wanted, uin
 /* Keep the listed slots, release all others, and clear the entries that are not valid.
  * @return the number of slots that are kept */
 static int keep_listed_slots(slotshare *handle, slotshare_slot *slots, size_t count,
-                             bool *is_wanted, uint32_t records) {
-    int kept = 0;
+                             bool *is_wanted, uint32_t record_count) {
+    int kept_count = 0;
     for (size_t i = 0; i < count; i++) {
-        if (mark_slots_to_keep(handle, slots[i], is_wanted, records)) {
-            kept++;
+        if (mark_slots_to_keep(handle, slots[i], is_wanted, record_count)) {
+            kept_count++;
         } else {
-            slots[i] = (slotshare_slot){0, 0};
+            slots[i] = (slotshare_slot){.record = 0, .tag = 0};
         }
     }
 
-    release_unmarked_slots(handle, is_wanted, records);
-    return kept;
+    release_unmarked_slots(handle, is_wanted, record_count);
+    return kept_count;
 }
 
-/* @param kept_fd  from lock_copy_fd_kept_in_socket() */
+/* Check the request, and adopt the owner records of the predecessor. This process must have no
+ * slots of its own. The caller holds the mutex.
+ * @param leader   the predecessor's first owner record
+ * @param kept_fd  from lock_copy_fd_kept_in_socket()
+ * @return SLOTSHARE_OK; SLOTSHARE_ESTALE also if kept_fd belongs to another lock file */
 static int adopt_slots_of_predecessor(slotshare *handle, uint32_t leader, int kept_fd) {
     if (leader == 0 || leader >= owner_count(&handle->segment)) {
         return SLOTSHARE_EINVAL;
@@ -125,12 +131,13 @@ int slotshare_take_over(slotshare *handle, int fd, slotshare_slot *slots, size_t
         return result;
     }
 
-    const uint32_t records = slot_count(&handle->segment);
-    bool *is_wanted = calloc(records + (size_t)1, sizeof *is_wanted);
+    const uint32_t record_count = slot_count(&handle->segment);
+    bool *is_wanted = calloc(record_count + (size_t)1, sizeof *is_wanted);
     if (is_wanted == NULL) {
         return SLOTSHARE_ESYSTEM;
     }
 
+    /* `fd` is a socket. In it are the predecessor's lock file, and the index of its leader. */
     const uint32_t leader = lock_read_value_kept_in_socket(fd);
     const int kept_fd = lock_copy_fd_kept_in_socket(fd);
 
@@ -141,7 +148,7 @@ int slotshare_take_over(slotshare *handle, int fd, slotshare_slot *slots, size_t
     }
     const int saved_errno = errno;
     if (result == SLOTSHARE_OK) {
-        result = keep_listed_slots(handle, slots, count, is_wanted, records);
+        result = keep_listed_slots(handle, slots, count, is_wanted, record_count);
     }
     pthread_mutex_unlock(&handle->mutex);
 
