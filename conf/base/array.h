@@ -11,23 +11,26 @@
  * Append a zeroed element, and grow the array if necessary.
  *
  * @param array  address of the pointer to the elements, which can move
- * @param room   the capacity, in elements
+ * @param capacity   the capacity, in elements
  * @param size   of an element
  * @return the element; NULL: out of memory, and nothing has changed
  */
-static inline void *array_add(void *array, size_t *count, size_t *room, size_t size) {
+static inline void *array_add(void *array, size_t *count, size_t *capacity, size_t size) {
     void *items;
     memcpy(&items, array, sizeof items);
-    if (*count == *room) {
-        const size_t larger = 2 * *room + 16;
+    if (*count == *capacity) {
+        const size_t larger = 2 * *capacity + 16;
         items = reallocarray(items, larger, size);
         if (items == NULL) {
             return NULL;
         }
         memcpy(array, &items, sizeof items);
-        *room = larger;
+        *capacity = larger;
     }
-    return memset((char *)items + size * (*count)++, 0, size);
+
+    void *added = (char *)items + size * *count;
+    (*count)++;
+    return memset(added, 0, size);
 }
 
 /** As qsort() and bsearch(), but an array without elements can be NULL. */

@@ -1,5 +1,9 @@
 /* SPDX-License-Identifier: MIT */
-/* Collect the errors of a configuration, in the order of their lines. */
+/*
+ * Collect the errors of a configuration. The checks do not find them in the order of their lines,
+ * so each is inserted at its place: errors->found.line[i] is the text of an error, and
+ * errors->line[i] is the number of its line. Errors about the file as a whole come first.
+ */
 #include "conf/base/errors.h"
 #include "base/macros.h"
 
@@ -10,6 +14,7 @@
 
 /* The line number of the closing remarks, which sort after all errors and are never dropped. */
 #define LINE_LAST UINT32_MAX
+#define LINE_WHOLE_FILE 0
 
 enum { POSITION_SIZE = 4096 + 256 }; /* a path, and a line number */
 
@@ -35,7 +40,7 @@ void errors_add(struct errors *errors, uint32_t line, const char *format, ...) {
     va_end(arguments);
 
     conf_format_position(errors->file, errors->files, line, position, sizeof position);
-    const bool is_about_file = line == 0 || line == LINE_LAST;
+    const bool is_about_file = line == LINE_WHOLE_FILE || line == LINE_LAST;
     const char *prefix = is_about_file ? errors->file : position;
     if (found->line == NULL || message == NULL || asprintf(&text, "%s: %s", prefix, message) < 0) {
         errors->no_memory = true;
@@ -94,5 +99,5 @@ void conf_errors_free(struct conf_errors *errors) {
         free(errors->line[i]);
     }
     free(errors->line);
-    *errors = (struct conf_errors){NULL, 0};
+    *errors = (struct conf_errors){.line = NULL, .count = 0};
 }

@@ -16,9 +16,9 @@ struct errors {
     const char *file;  /**< the path of the file; must outlive this */
     const char *files; /**< the further files, as in struct conf */
     struct conf_errors found;
-    uint32_t
-        /** The line of each error, sorted; two more for errors_sort_and_export(). */
-        line[ERRORS_MAX + 2];
+    /** The line number of each error, sorted. The two extra places are for the closing remarks of
+     * errors_sort_and_export(). */
+    uint32_t line[ERRORS_MAX + 2];
     bool quiet;     /**< ignore errors */
     bool cut;       /**< there were more than ERRORS_MAX */
     bool no_memory; /**< out of memory, which is always an error */
@@ -28,11 +28,12 @@ struct errors {
 __attribute__((format(printf, 3, 4))) void errors_add(struct errors *errors, uint32_t line,
                                                       const char *format, ...);
 
-/** Return the text for another line, in a message about `line`: "line 7", or "FILE:7" if it is in
- * another file. */
 struct errors_location {
     char text[320];
 };
+
+/** Return how a message about `line` refers to the line `other`: "line 7", or "FILE:7" if that is
+ * in another file. */
 struct errors_location errors_format_location(const struct errors *errors, uint32_t other,
                                               uint32_t line);
 

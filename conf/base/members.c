@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Small queries on a loaded configuration, such as finding a member by its name, or this node's own
- * URL.
+ * Queries on a loaded configuration about the members of the cluster and this node's own settings.
+ * conf.h declares them.
  */
 #include <string.h>
 
@@ -44,6 +44,7 @@ void conf_copy_node_settings(struct conf *to, const struct conf *from) {
     const size_t end = offsetof(struct conf, clustered);
     memcpy((char *)to + begin, (const char *)from + begin, end - begin);
 
+    /* Copy the members' URLs, too, except those that a runtime change has replaced. */
     for (uint32_t i = 0; i < to->members; i++) {
         struct conf_member *member = &to->member[i];
         const struct conf_member *source = conf_member_find(from, member->name);

@@ -1,7 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Functions that parse and store the values of options, shared by all option tables
- * (option_table.h).
+ * The setters and helpers that both tables of options share: that of the configuration file
+ * (parse/options.c) and that of the runtime changes (overrides/serialize.c). When a setter is
+ * called, parse->option is the row of the option, parse->value is its text, and parse->object is
+ * the structure that the current section fills in.
  */
 #include "conf/base/option_table.h"
 

@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* The edit distance of two words, by dynamic programming. */
+/*
+ * The edit distance of two words, by dynamic programming: a table holds the distance between each
+ * beginning of one word and each beginning of the other, and its last cell is the result.
+ */
 #include "conf/base/typo.h"
 
 #include <ctype.h>

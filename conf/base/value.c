@@ -1,5 +1,9 @@
 /* SPDX-License-Identifier: MIT */
-/* Parse the values of options: numbers, durations, back_off, warm_up, URLs and networks. */
+/*
+ * Parse the values of options: numbers, durations, back_off, warm_up, URLs and networks. value.h
+ * has an example of each syntax. These functions know nothing of the parser, and report nothing:
+ * the caller writes the error. Numbers are decimal, and all bounds are inclusive.
+ */
 #include "conf/base/value.h"
 
 #include <arpa/inet.h>
@@ -66,28 +70,29 @@ bool value_parse_number(const char *text, int64_t min, int64_t max, int64_t *out
 }
 
 bool value_parse_seconds(const char *text, uint32_t min_ms, uint32_t max_ms, uint32_t *out) {
-    int64_t value = 0;
-    if (!value_parse_next_number(&text, 0, UINT32_MAX, &value)) {
+    int64_t ms = 0;
+    if (!value_parse_next_number(&text, 0, UINT32_MAX, &ms)) {
         return false;
     }
-    value *= 1000;
+    ms *= 1000;
 
+    /* Read up to three decimals. A fourth one stays in the text, which makes it invalid. */
     if (*text == '.' && isdigit((unsigned char)text[1])) {
         text++;
         for (int64_t digit_ms = 100; digit_ms > 0 && isdigit((unsigned char)*text);
              digit_ms /= 10) {
             const int digit = *text++ - '0';
-            value += digit_ms * digit;
+            ms += digit_ms * digit;
         }
     }
 
-    *out = (uint32_t)value;
-    return *text == '\0' && value >= min_ms && value <= max_ms;
+    *out = (uint32_t)ms;
+    return *text == '\0' && ms >= min_ms && ms <= max_ms;
 }
 
 int64_t value_parse_unit(const char *text) {
     static const struct {
-        const char *name[5];
+        const char *name[5]; /* the spellings, and then NULL */
         int seconds;
     } units[] = {
         {{"s", "sec", "second", "seconds"}, 1},
@@ -170,7 +175,7 @@ bool value_parse_back_off(const char *text, struct conf_back_off *out) {
         return false;
     }
 
-    *out = (struct conf_back_off){(uint32_t)percent, (uint32_t)seconds};
+    *out = (struct conf_back_off){.percent = (uint32_t)percent, .seconds = (uint32_t)seconds};
     return true;
 }
 
@@ -187,6 +192,7 @@ bool value_parse_warm_up(const char *text, struct conf_warm_up *out, uint32_t *s
         days++;
     }
 
+    /* Read the daily growth, as in "+ 50%". */
     if (*text == '+') {
         text += 1 + strspn(text + 1, " \t");
         if (!value_parse_next_number(&text, 1, WARM_UP_PERCENT_MAX, &percent) || *text != '%') {
@@ -211,6 +217,7 @@ bool value_parse_warm_up(const char *text, struct conf_warm_up *out, uint32_t *s
         return false;
     }
 
+    /* A single limit needs no schedule, which `days` says by being 0. */
     *out = (struct conf_warm_up){.first = schedule[0],
                                  .percent = (uint16_t)percent,
                                  .days = days > 1 ? days : 0,
@@ -275,7 +282,7 @@ const char *value_parse_url(const char *text, char *out) {
         return "its port is not a number from 1 to 65535";
     }
 
-    char host[CONF_URL_MAX + 4];
+    char host[CONF_URL_MAX + 4]; /* also holds brackets around the longest name */
     const char *problem = normalize_url_host(address, (size_t)(colon - address), host, sizeof host);
     if (problem != NULL) {
         return problem;
@@ -287,11 +294,11 @@ const char *value_parse_url(const char *text, char *out) {
 }
 
 bool value_url_uses_tls(const char *url) {
-    return strncmp(url, "tls", 3) == 0;
+    return strncmp(url, "tls", strlen("tls")) == 0;
 }
 
 const char *value_url_address(const char *url) {
-    return strstr(url, "//") + 2;
+    return strstr(url, "//") + strlen("//");
 }
 
 bool value_parse_network(const char *text, struct conf_network *out) {
@@ -313,6 +320,7 @@ bool value_parse_network(const char *text, struct conf_network *out) {
         return false;
     }
 
+    /* Clear the bits after the prefix. */
     out->bits = (uint8_t)(mapped_bits + bits);
     for (int bit = out->bits; bit < IPV6_BITS; bit++) {
         out->address[bit / 8] &= (uint8_t) ~(0x80u >> bit % 8);

@@ -35,11 +35,12 @@ bool value_parse_duration(const char *text, int64_t min, int64_t max, int64_t *o
 /** Parse "no", or a text such as "50% for 1h". @return as above */
 bool value_parse_back_off(const char *text, struct conf_back_off *out);
 
+enum { VALUE_DAYS_MAX = 128 };
+
 /** Parse a text such as "20 + 50% daily from 2027-01-04" or "50 100 200 daily from 2027-01-04".
  * @param out   `last` is not set, and `first` is the first number
  * @param schedule  VALUE_DAYS_MAX limits of single days
  * @return as above */
-enum { VALUE_DAYS_MAX = 128 };
 bool value_parse_warm_up(const char *text, struct conf_warm_up *out, uint32_t *schedule);
 
 /** Parse ADDRESS or ADDRESS/BITS, for IPv4 or IPv6. @return false: invalid */
