@@ -1,6 +1,13 @@
 /* SPDX-License-Identifier: MIT */
-/* Keep the numbers of deleted users in the limits that list them, so that their queued mail stays
- * limited. */
+/*
+ * Keep the numbers of deleted users in the limits that list them, so that their queued mail stays
+ * limited.
+ *
+ * For "senders = uid:alice", the parser adds a second *selector*, or listed name, with the user's
+ * number, such as uid:1001, because mail servers pass only the number. Once the account is deleted,
+ * the parser cannot find that number. So it is taken from the same [limit] of the rule set in
+ * force.
+ */
 #include "conf/parse/deleted_users.h"
 
 #include <stdlib.h>
@@ -9,6 +16,7 @@
 #include "conf/base/parser.h"
 #include "conf/check/senders.h"
 
+/* Return whether the limit lists a sender uid:NAME for which this host has no account. */
 static bool names_deleted_user(const struct conf *conf, const struct conf_limit *limit) {
     char number[SLOTSHARE_SENDER_MAX + 1];
     for (uint32_t i = limit->selector; i < limit->selector + limit->selectors; i++) {
@@ -20,7 +28,8 @@ static bool names_deleted_user(const struct conf *conf, const struct conf_limit 
     return false;
 }
 
-static const struct conf_limit *find_limit(const struct conf *conf, const char *name) {
+/* Find a limit of the section [limit "name"]. @return NULL: there is none */
+static const struct conf_limit *find_named_limit(const struct conf *conf, const char *name) {
     for (size_t i = 0; i < conf->limits; i++) {
         if (conf->limit[i].scope == SLOTSHARE_SCOPE_LIMIT &&
             strcmp(conf->limit[i].binding, name) == 0) {
@@ -34,31 +43,31 @@ static const struct conf_limit *find_limit(const struct conf *conf, const char *
  * does not fit in its place, so it goes to the end of conf->selector.
  * @return false: out of memory */
 static bool keep_user_numbers(struct conf *conf, struct conf_limit *limit, const struct conf *old) {
-    const struct conf_limit *old_limit = find_limit(old, limit->binding);
+    const struct conf_limit *old_limit = find_named_limit(old, limit->binding);
     if (old_limit == NULL) {
         return true;
     }
 
-    const size_t listed = limit->selectors;
+    const size_t listed_count = limit->selectors;
     struct conf_selector *selectors = reallocarray(
-        conf->selector, conf->selectors + listed + old_limit->selectors, sizeof *selectors);
+        conf->selector, conf->selectors + listed_count + old_limit->selectors, sizeof *selectors);
     if (selectors == NULL) {
         return false;
     }
     struct conf_selector *list = selectors + conf->selectors;
-    memcpy(list, selectors + limit->selector, listed * sizeof *list);
+    memcpy(list, selectors + limit->selector, listed_count * sizeof *list);
 
     for (uint32_t i = 0; i < old_limit->selectors; i++) {
-        struct conf_selector number = old->selector[old_limit->selector + i];
-        number.is_alias = true;
-        if (number.part != CONF_PART_SENDER) {
+        struct conf_selector old_selector = old->selector[old_limit->selector + i];
+        old_selector.is_alias = true;
+        if (old_selector.part != CONF_PART_SENDER) {
             continue;
         }
 
-        const bool is_listed =
-            bsearch(&number, list, listed, sizeof *list, section_compare_selectors) != NULL;
-        if (!is_listed && sender_is_unused_number(number.name)) {
-            list[limit->selectors++] = number;
+        const bool is_listed = bsearch(&old_selector, list, listed_count, sizeof *list,
+                                       section_compare_selectors) != NULL;
+        if (!is_listed && sender_is_unused_number(old_selector.name)) {
+            list[limit->selectors++] = old_selector;
         }
     }
     qsort(list, limit->selectors, sizeof *list, section_compare_selectors);

@@ -1,5 +1,15 @@
 /* SPDX-License-Identifier: MIT */
-/* Parse the options that list names: bindings, domains, hosts, senders and first. */
+/*
+ * Parse the options that list names. An invalid name is reported and skipped.
+ *
+ *     bindings = bulk new-*                         in a [limit] or [binding_group]
+ *     domains = *.example.net !old.example.net      in a [limit], like `hosts` and `senders`
+ *     first = password-* sender:alice               the mail that has priority
+ *
+ * Each name of the first two forms becomes a *selector* in conf.selector. Its `part` is one bit of
+ * enum conf_part, which says what kind of name it is, and whether '!' has made it an exception.
+ * The names of `first` go into the text conf.first, which has a line for each section.
+ */
 #include "conf/parse/name_lists.h"
 
 #include <stdio.h>
@@ -10,20 +20,25 @@
 #include "conf/base/option_table.h"
 #include "conf/check/senders.h"
 
-/* Read a binding, or a pattern for the beginning of bindings. @return its part; 0: invalid */
+/* Returned in place of an enum conf_part: the name is invalid, which was reported. */
+enum { INVALID_PART = 0 };
+
+/* Read a binding, or a pattern for the beginning of bindings. @return its part, or INVALID_PART */
 static uint8_t parse_binding_pattern(struct parse *parse, const char *name, char *out) {
     if (!parse_binding(parse, "binding", name, out)) {
-        return 0;
+        return INVALID_PART;
     }
     if (parse->section.kind != SECTION_LIMIT || out[strlen(out) - 1] != '*') {
         return CONF_PART_BINDING;
     }
 
-    /* Under earlier defaults, a '*' is a part of the name. */
+    /* In a configuration that an earlier version has stored, a '*' is an ordinary character. */
     const bool has_patterns = defaults_of_version(parse->conf->defaults)->prefixes;
     return has_patterns ? CONF_PART_PREFIX : CONF_PART_BINDING;
 }
 
+/* Normalize a sender or a pattern of senders, and warn of a likely mistake.
+ * @return false: invalid, which was reported */
 static bool parse_listed_sender(struct parse *parse, const char *name, char *out) {
     const char *mistake = sender_find_mistake(name);
     if (name_normalize_listed_sender(name, out) <= 0) {
@@ -40,9 +55,9 @@ static bool parse_listed_sender(struct parse *parse, const char *name, char *out
 
 /* Read a word of `first`: a binding, or a sender after SENDER_PREFIX. */
 static bool parse_priority_name(struct parse *parse, const char *word, char *out) {
-    const size_t prefix = strlen(SENDER_PREFIX);
-    if (strncmp(word, SENDER_PREFIX, prefix) == 0) {
-        return parse_listed_sender(parse, word + prefix, stpcpy(out, SENDER_PREFIX));
+    const size_t prefix_length = strlen(SENDER_PREFIX);
+    if (strncmp(word, SENDER_PREFIX, prefix_length) == 0) {
+        return parse_listed_sender(parse, word + prefix_length, stpcpy(out, SENDER_PREFIX));
     }
 
     if (has_star_before_end(word)) {
@@ -58,8 +73,9 @@ static bool parse_priority_name(struct parse *parse, const char *word, char *out
     return true;
 }
 
-/* Append a name to the line of this section in conf.first, which is the last one there. The first
- * name of a section begins that line. */
+/* Append a name to this section's line in conf.first, which is the last line there. A line is a
+ * newline, and then each name after a space. The section stores the position of its line: the
+ * offset after the newline, plus 1, or 0 while it has no line. */
 static void append_priority_name(struct parse *parse, const char *name) {
     uint32_t *position = option_value_address(parse);
     const size_t length = parse->first_length;
@@ -79,8 +95,8 @@ static void append_priority_name(struct parse *parse, const char *name) {
 }
 
 void add_priority_bindings(struct parse *parse) {
-    const size_t prefix = strlen(SENDER_PREFIX);
-    char word[SLOTSHARE_BINDING_MAX + 2];
+    const size_t prefix_length = strlen(SENDER_PREFIX);
+    char word[SLOTSHARE_BINDING_MAX + 2]; /* also a byte to see that it is too long */
     char name[SLOTSHARE_BINDING_MAX + 1];
     const char *cursor = parse->value;
 
@@ -91,9 +107,9 @@ void add_priority_bindings(struct parse *parse) {
         append_priority_name(parse, name);
 
         /* Mail servers pass the number of a user, so list that, too. */
-        const bool is_user =
-            strncmp(word, SENDER_PREFIX, prefix) == 0 && sender_names_user(word + prefix);
-        if (is_user && sender_resolve_user(word + prefix, name + prefix) != NULL) {
+        const bool is_user = strncmp(word, SENDER_PREFIX, prefix_length) == 0 &&
+                             sender_names_user(word + prefix_length);
+        if (is_user && sender_resolve_user(word + prefix_length, name + prefix_length) != NULL) {
             append_priority_name(parse, name);
         }
     }
@@ -104,12 +120,12 @@ static const char *skip_exception_mark(const char *name) {
     return name[0] == '!' ? name + 1 : name;
 }
 
-/* Read a domain or host, or an exception. @return its part; 0: invalid */
+/* Read a domain or host, or an exception. @return its part, or INVALID_PART */
 static uint8_t parse_domain_or_host(struct parse *parse, const char *name, char *out) {
     const bool is_host = parse->option->which == CONF_PART_HOST;
     const bool is_exception = name[0] == '!';
     if (!parse_domain(parse, is_host ? "host" : "domain", skip_exception_mark(name), out)) {
-        return 0;
+        return INVALID_PART;
     }
 
     if (is_host) {
@@ -118,11 +134,11 @@ static uint8_t parse_domain_or_host(struct parse *parse, const char *name, char 
     return is_exception ? CONF_PART_NOT_DOMAIN : CONF_PART_DOMAIN;
 }
 
-/* Read a sender, a pattern for its domain, or an exception. @return its part; 0: invalid */
+/* Read a sender, a pattern for its domain, or an exception. @return its part, or INVALID_PART */
 static uint8_t parse_sender(struct parse *parse, const char *name, char *out) {
     const bool is_exception = name[0] == '!';
     if (!parse_listed_sender(parse, skip_exception_mark(name), out)) {
-        return 0;
+        return INVALID_PART;
     }
     return is_exception ? CONF_PART_NOT_SENDER : CONF_PART_SENDER;
 }
@@ -137,7 +153,8 @@ static void add_number_of_user(struct parse *parse, const char *sender) {
         return;
     }
 
-    /* Only one of the two spellings is a part of the digest. The defaults say which. */
+    /* The members of a cluster compare a digest of their configurations. It includes only one of
+     * the two spellings, and the other is the alias. The version of the defaults decides which. */
     conf->selector[conf->selectors - 1].is_alias = !number.is_alias;
     struct conf_selector *added = parse_grow_array(parse, &conf->selector, &conf->selectors,
                                                    &parse->selector_capacity, sizeof *added);
@@ -152,7 +169,7 @@ void parse_name_list_option(struct parse *parse) {
     struct conf_limit *limit = &stanza->limit;
     const bool lists_bindings = parse->option->which == CONF_PART_BINDING;
     const bool lists_senders = parse->option->which == CONF_PART_SENDER;
-    char name[SLOTSHARE_DOMAIN_MAX + 3];
+    char name[SLOTSHARE_DOMAIN_MAX + 3]; /* also a '!', and a byte to see that it is too long */
 
     for (const char *cursor = parse->value; option_next_list_item(&cursor, name, sizeof name);) {
         struct conf_selector *selector = parse_grow_array(
@@ -168,13 +185,13 @@ void parse_name_list_option(struct parse *parse) {
         } else {
             selector->part = parse_domain_or_host(parse, name, selector->name);
         }
-        if (selector->part == 0) {
+        if (selector->part == INVALID_PART) {
             conf->selectors -= 1; /* drop the invalid name */
         }
         limit->listed |= selector->part;
 
         const char *bare_name = skip_exception_mark(name);
-        if (lists_senders && selector->part != 0 && sender_names_user(bare_name)) {
+        if (lists_senders && selector->part != INVALID_PART && sender_names_user(bare_name)) {
             add_number_of_user(parse, bare_name);
         }
     }

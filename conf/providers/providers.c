@@ -1,6 +1,13 @@
 /* SPDX-License-Identifier: MIT */
-/* Write the built-in list of limits for large receivers, without the entries for which the operator
- * has a limit of their own. */
+/*
+ * Write the built-in list of limits for large receivers, without the entries for which the operator
+ * has a limit of their own. The list is in the syntax of slotshare.ini, and an *entry* is one of
+ * its paragraphs. Each entry is parsed as a configuration by itself, and compared with the
+ * operator's:
+ *
+ *     own,   written   the operator's configuration, and one of its limits
+ *     entry, listed    the entry as a configuration, and one of its limits
+ */
 #include "conf/providers/providers.h"
 
 #include <string.h>
@@ -12,7 +19,7 @@ static const char providers_list[] = {
 #include "providers.inc"
 };
 
-/* Does the section name an MX host that the other one covers? */
+/* Return whether `limit` of `conf` names an MX host that `other` of `other_conf` covers. */
 static bool section_names_covered_mx_host(const struct conf *conf, const struct conf_limit *limit,
                                           const struct conf *other_conf,
                                           const struct conf_limit *other) {
@@ -31,19 +38,21 @@ static bool section_names_covered_mx_host(const struct conf *conf, const struct 
     return false;
 }
 
-static bool covers_any_name(const struct conf *conf, const struct conf_limit *limit, int part) {
+/* Return whether the section applies without naming this part, such as to any binding. */
+static bool covers_all_names(const struct conf *conf, const struct conf_limit *limit, int part) {
     return section_matches_name(conf, limit, part, NULL);
 }
 
-/* Does this limit all open connections to certain MX hosts? One for only some bindings or domains,
- * as for a warm-up, does not, and neither does a section that only has hours. */
+/* Return whether this limits all open connections to certain MX hosts. That excludes a limit for
+ * only some bindings or domains, as for a warm-up, and a section that only has hours. */
 static bool limits_all_connections_to_hosts(const struct conf *conf,
                                             const struct conf_limit *limit) {
     if (conf_is_rate_limit(limit->option) || (limit->limit < 0 && limit->hours != 0)) {
         return false;
     }
-    return !covers_any_name(conf, limit, PART_HOST) && covers_any_name(conf, limit, PART_BINDING) &&
-           covers_any_name(conf, limit, PART_DOMAIN);
+    return !covers_all_names(conf, limit, PART_HOST) &&
+           covers_all_names(conf, limit, PART_BINDING) &&
+           covers_all_names(conf, limit, PART_DOMAIN);
 }
 
 static bool have_same_header(const struct conf_limit *a, const struct conf_limit *b) {
@@ -52,8 +61,8 @@ static bool have_same_header(const struct conf_limit *a, const struct conf_limit
 }
 
 /* Does a limit of the operator take the place of one that an entry of the list has? */
-static bool replaces(const struct conf *own, const struct conf_limit *written,
-                     const struct conf *entry, const struct conf_limit *listed) {
+static bool replaces_listed_limit(const struct conf *own, const struct conf_limit *written,
+                                  const struct conf *entry, const struct conf_limit *listed) {
     /* An unlimited section is an exemption, which stays or goes with its entry's [global]. If the
      * operator has a section with the same header, the parser drops the exemption. */
     if (listed->limit < 0) {
@@ -71,13 +80,13 @@ static bool replaces(const struct conf *own, const struct conf_limit *written,
 }
 
 /* Find the operator's limit that takes the place of an entry. @return NULL: there is none */
-static const struct conf_limit *find_overriding_operator_limit(const struct conf *own,
-                                                               const struct conf *entry) {
+static const struct conf_limit *find_replacing_limit(const struct conf *own,
+                                                     const struct conf *entry) {
     for (const struct conf_limit *listed = entry->limit; listed < entry->limit + entry->limits;
          listed++) {
         for (size_t i = 0; i < own->limits; i++) {
             const struct conf_limit *written = &own->limit[i];
-            if (replaces(own, written, entry, listed)) {
+            if (replaces_listed_limit(own, written, entry, listed)) {
                 return written;
             }
         }
@@ -106,13 +115,15 @@ bool providers_write_list(const struct conf *own, FILE *out, FILE *omitted) {
     while (*paragraph != '\0') {
         const char *gap = strstr(paragraph, "\n\n");
         struct conf *entry = NULL;
-        const char *next = gap != NULL ? gap + 2 : paragraph + strlen(paragraph);
+        const char *next = gap != NULL ? gap + strlen("\n\n") : paragraph + strlen(paragraph);
         const size_t length = (size_t)(next - paragraph);
-        if (conf_load_text("", paragraph, length, "any", &entry, NULL) != 0) {
+
+        if (conf_load_text("", paragraph, length, /* node = */ "any", &entry,
+                           /* errors = */ NULL) != 0) {
             return false;
         }
 
-        const struct conf_limit *written = find_overriding_operator_limit(own, entry);
+        const struct conf_limit *written = find_replacing_limit(own, entry);
         if (written == NULL) {
             (void)fwrite(paragraph, 1, length, out);
         } else {
