@@ -1,5 +1,9 @@
 /* SPDX-License-Identifier: MIT */
-/* Texts that tell an operator where a limit comes from, and why it differs from the file's. */
+/*
+ * Texts that show an operator where a limit comes from, and why it differs from the file's. The
+ * cause can be an operator's override, a back-off or a pace after a receiver's reply, or the
+ * limit's hours. describe.h has an example of each text.
+ */
 #include "conf/ruleset/describe.h"
 
 #include <stdio.h>
@@ -12,6 +16,7 @@
 
 /* The most bytes that are shown of a member's name, a path and a time. */
 enum { MEMBER_SHOWN = 60, PATH_SHOWN = 200, TIME_TEXT = 32 };
+enum { UNCONFIRMED_WORDS = 40 }; /* bytes for the fixed text of describe_unconfirmed() */
 enum { MINUTE_S = 60, HOUR_MIN = 60, DAY_MIN = 24 * HOUR_MIN, WEEK_MIN = 7 * DAY_MIN };
 
 static const char *format_utc_time(int64_t seconds, char out[TIME_TEXT]) {
@@ -37,24 +42,25 @@ void describe_closed_until(uint32_t opens_at, int32_t utc_offset_min, int64_t no
         return;
     }
 
-    utc_offset_min %= DAY_MIN;
+    /* Count from Thursday, 00:00 local time. Adding a week keeps the sum positive. */
+    const int32_t offset_min = utc_offset_min % DAY_MIN;
     const uint32_t minute_of_week =
-        (uint32_t)(((int64_t)opens_at + utc_offset_min + WEEK_MIN) % WEEK_MIN);
+        (uint32_t)(((int64_t)opens_at + offset_min + WEEK_MIN) % WEEK_MIN);
     const uint32_t hour = minute_of_week % DAY_MIN / HOUR_MIN;
     const uint32_t minute = minute_of_week % HOUR_MIN;
-    const int sign = utc_offset_min < 0 ? '-' : '+';
-    const int offset = abs(utc_offset_min);
+    const int sign = offset_min < 0 ? '-' : '+';
+    const int abs_offset_min = abs(offset_min);
 
     (void)snprintf(out, HOURS_TEXT, "closed until %s, %02u:%02u (UTC%c%02d:%02d)",
-                   weekday[minute_of_week / DAY_MIN], hour, minute, sign, offset / HOUR_MIN,
-                   offset % HOUR_MIN);
+                   weekday[minute_of_week / DAY_MIN], hour, minute, sign, abs_offset_min / HOUR_MIN,
+                   abs_offset_min % HOUR_MIN);
 }
 
-void describe_pace(unsigned per_minute, int64_t paused_until, const char *until, const char *reply,
-                   char out[DESCRIBE_CAUSE_TEXT]) {
+void describe_pace(unsigned per_minute, int64_t paused_until, const char *until_text,
+                   const char *reply, char out[DESCRIBE_CAUSE_TEXT]) {
     char utc[TIME_TEXT];
     if (paused_until != 0) {
-        const char *when = until != NULL ? until : format_utc_time(paused_until, utc);
+        const char *when = until_text != NULL ? until_text : format_utc_time(paused_until, utc);
         (void)snprintf(out, DESCRIBE_CAUSE_TEXT, "paused until %.*s after the reply \"%.*s\"",
                        TIME_TEXT, when, CONF_REPLY_MAX, reply);
     } else {
@@ -71,13 +77,13 @@ static void describe_unconfirmed(const struct slotshare_detail *detail, char *ou
     (void)snprintf(out, size, ", not yet confirmed by %.*s%s", MEMBER_SHOWN, members, others);
 }
 
-void describe_why_limit_differs(const struct slotshare_detail *detail, const char *until,
+void describe_why_limit_differs(const struct slotshare_detail *detail, const char *until_text,
                                 char out[DESCRIBE_CAUSE_TEXT]) {
     char utc[TIME_TEXT];
-    char unconfirmed[MEMBER_SHOWN + 40] = "";
+    char unconfirmed[MEMBER_SHOWN + UNCONFIRMED_WORDS] = "";
     const bool by_reply = detail->cause == SLOTSHARE_CAUSE_REPLY;
     if ((detail->flags & SLOTSHARE_DETAIL_PACE) != 0) {
-        describe_pace((unsigned)detail->limit, detail->until, until, detail->reply, out);
+        describe_pace((unsigned)detail->limit, detail->until, until_text, detail->reply, out);
         return;
     }
 
@@ -96,7 +102,7 @@ void describe_why_limit_differs(const struct slotshare_detail *detail, const cha
 
     char end[sizeof "until " + TIME_TEXT] = DESCRIBE_OVERDUE;
     if (detail->until > time(NULL)) {
-        const char *when = until != NULL ? until : format_utc_time(detail->until, utc);
+        const char *when = until_text != NULL ? until_text : format_utc_time(detail->until, utc);
         (void)snprintf(end, sizeof end, "until %.*s", TIME_TEXT, when);
     }
 
@@ -108,12 +114,16 @@ void describe_why_limit_differs(const struct slotshare_detail *detail, const cha
 }
 
 const char *describe_cause_name(enum slotshare_cause cause) {
-    static const char *const names[] = {"none", "file", "override", "reply", "hours"};
+    static const char *const names[] = {
+        [SLOTSHARE_CAUSE_NONE] = "none",         [SLOTSHARE_CAUSE_FILE] = "file",
+        [SLOTSHARE_CAUSE_OVERRIDE] = "override", [SLOTSHARE_CAUSE_REPLY] = "reply",
+        [SLOTSHARE_CAUSE_HOURS] = "hours",
+    };
     return (size_t)cause < ARRAY_SIZE(names) ? names[cause] : "other";
 }
 
 void describe_limit_source(const struct slotshare_detail *detail, char *out, size_t size) {
-    char position[sizeof detail->file + 16];
+    char position[sizeof detail->file + 16]; /* also a colon and a line number */
 
     describe_why_limit_differs(detail, NULL, out);
     size_t used = strlen(out);

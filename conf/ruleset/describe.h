@@ -20,15 +20,15 @@ void describe_closed_until(uint32_t opens_at, int32_t utc_offset_min, int64_t no
 /**
  * Write why a limit differs from the configuration's: "override until 07:38", "lowered until 07:38
  * by reply "421 ..."" or "closed until Monday, 09:00 (UTC+01:00)"; "" if it does not.
- * @param until  the end of an override or back-off as text; NULL: write it in ISO 8601
+ * @param until_text  the end of an override or back-off as text; NULL: write it in ISO 8601
  */
-void describe_why_limit_differs(const struct slotshare_detail *detail, const char *until,
+void describe_why_limit_differs(const struct slotshare_detail *detail, const char *until_text,
                                 char out[DESCRIBE_CAUSE_TEXT]);
 
 /** Write "slowed to at most 60 messages a minute after the reply "421 ..."", or "paused until ...".
- * @param until  paused_until as text; NULL: write it in ISO 8601 */
-void describe_pace(unsigned per_minute, int64_t paused_until, const char *until, const char *reply,
-                   char out[DESCRIBE_CAUSE_TEXT]);
+ * @param until_text  paused_until as text; NULL: write it in ISO 8601 */
+void describe_pace(unsigned per_minute, int64_t paused_until, const char *until_text,
+                   const char *reply, char out[DESCRIBE_CAUSE_TEXT]);
 
 /** Return the word for a cause in JSON: "none", "file", "override", "reply" or "hours". */
 const char *describe_cause_name(enum slotshare_cause cause);

@@ -1,5 +1,14 @@
 /* SPDX-License-Identifier: MIT */
-/* Choose the source address under which a connection is counted, for count_per = address. */
+/*
+ * Choose the source address under which a connection is counted, for count_per = address. First
+ * find the connection's local address (source_address.h), then translate it by the option
+ * source_address. All lines of that option are stored in one text. For example,
+ *
+ *     source_address = 203.0.113.7 for 10.0.0.5 bulk
+ *     source_address = 203.0.113.8
+ *
+ * become "\n203.0.113.7 10.0.0.5 bulk\n203.0.113.8". The second line applies to all other mail.
+ */
 #include "conf/ruleset/source_address.h"
 
 #include <string.h>
@@ -73,17 +82,17 @@ void source_address_choose(const char *lines, size_t size, const struct default_
     }
 
     const struct word translated = find_configured_source_address(lines, size, binding, &local);
-    const char *name = *local.ipv4 != '\0' ? local.ipv4 : local.ipv6;
+    const char *counted_as = *local.ipv4 != '\0' ? local.ipv4 : local.ipv6;
     if (translated.length > 0 && translated.length < SOURCE_ADDRESS_SIZE) {
         memcpy(out, translated.text, translated.length);
         out[translated.length] = '\0';
         return;
     }
 
-    if (address_kind_of_host(name) != ADDRESS_PUBLIC) {
-        name = SOURCE_ADDRESS_PRIVATE;
+    if (address_kind_of_host(counted_as) != ADDRESS_PUBLIC) {
+        counted_as = SOURCE_ADDRESS_PRIVATE;
     }
-    memcpy(out, name, strlen(name) + 1);
+    memcpy(out, counted_as, strlen(counted_as) + 1);
 }
 
 void source_address_keep_defaults(void *base, size_t size, const struct ruleset *earlier) {
