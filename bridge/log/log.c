@@ -1,6 +1,16 @@
 /* SPDX-License-Identifier: MIT */
-/* Format the lines of the log, limit how often each kind of event appears, and pass the lines to
- * the writer and to the ring of recent events (log.h). */
+/*
+ * The bridge's log. Each event becomes one line of key=value pairs:
+ *
+ *     2026-01-31T23:59:59.123Z level=info event=member_connected member=mta2 url=tcp://mta2:7946
+ *
+ * A line has two destinations. The writer (writer.h) puts it on standard error or into syslog, if
+ * the log level includes it and its kind of event has not exceeded its rate limit. The ring
+ * (ring.h) keeps recent events for the status page, regardless of that level and that limit.
+ *
+ * Omissions are visible: left_out=N counts the earlier lines of the same kind that the rate limit
+ * has omitted, and lost=N the lines for which the writer's queue had no room.
+ */
 #include "bridge/log/log.h"
 
 #include <inttypes.h>
@@ -21,16 +31,19 @@ enum {
     ASCII_DELETE = 0x7f,
 };
 
-static const char *const level_name[] = {"error", "warning", "notice", "info", "debug"};
+static const char *const level_name[] = {
+    [LOG_LEVEL_ERROR] = "error", [LOG_LEVEL_WARNING] = "warning", [LOG_LEVEL_NOTICE] = "notice",
+    [LOG_LEVEL_INFO] = "info",   [LOG_LEVEL_DEBUG] = "debug",
+};
 
 /* A line that is being built. Text that does not fit is cut. */
 struct line {
     const struct log *log;
-    bool quiet; /* too many of its kind: only keep it in `events` */
+    bool is_over_limit; /* too many of its kind were written, so only the ring gets it */
     enum log_level level;
     const char *event;
-    int64_t time_ms; /* the time of the event, in ms since 1970 */
-    size_t head;     /* length of time, level and event */
+    int64_t time_ms;    /* the time of the event, in ms since 1970 */
+    size_t head_length; /* of the time, the level and the event */
     size_t length;
     char text[WRITER_LINE_MAX];
 };
@@ -91,7 +104,7 @@ static void append_escaped_byte(struct line *line, unsigned char byte) {
 }
 
 /* Append a value, in quotes if it is empty or has special characters. */
-static void append_quoted_value(struct line *line, const char *value) {
+static void append_value(struct line *line, const char *value) {
     bool is_plain = *value != '\0';
 
     for (const char *c = value; *c != '\0'; c++) {
@@ -118,9 +131,10 @@ static bool event_belongs_in_ring_buffer(const struct log *log, enum log_level l
     return log->events != NULL && (level <= LOG_LEVEL_INFO || strcmp(event, grant_event) == 0);
 }
 
-/* Count a line against the limit of its interval. @return true: it may be written */
-static bool rate_limit_allows_line(struct log_rate *rate, uint64_t now_ms, uint64_t interval_ms,
-                                   uint32_t lines_max) {
+/* Take one of the `lines_max` lines that each interval allows, or count the line as omitted.
+ * @return true: the line may be written */
+static bool try_take_line(struct log_rate *rate, uint64_t now_ms, uint64_t interval_ms,
+                          uint32_t lines_max) {
     if (now_ms >= rate->next) {
         *rate = (struct log_rate){.next = now_ms + interval_ms, .omitted = rate->omitted};
     }
@@ -138,12 +152,12 @@ static bool rate_limit_allows_line(struct log_rate *rate, uint64_t now_ms, uint6
 }
 
 bool log_rate_limit_allows_event(struct log_rate *rate, uint64_t now_ms, uint64_t interval_ms) {
-    return rate_limit_allows_line(rate, now_ms, interval_ms, 1);
+    return try_take_line(rate, now_ms, interval_ms, /* lines_max = */ 1);
 }
 
 /* Find the rate of this kind of event, or give it the first free entry.
  * @return NULL: there are more than LOG_LIMIT_KINDS kinds */
-static struct log_rate *find_log_rate_limit(struct log_limits *limits, const char *event) {
+static struct log_rate *find_or_add_rate(struct log_limits *limits, const char *event) {
     for (struct log_limit *limit = limits->kind; limit < limits->kind + LOG_LIMIT_KINDS; limit++) {
         if (limit->event == NULL) {
             limit->event = event;
@@ -161,7 +175,7 @@ static struct log_rate *find_log_rate_limit(struct log_limits *limits, const cha
 static void append_key_value(struct line *line, const char *key, const char *value) {
     if (value != NULL) {
         append_to_log_line(line, " %s=", key);
-        append_quoted_value(line, value);
+        append_value(line, value);
     }
 }
 
@@ -170,13 +184,13 @@ static void begin_log_line(struct line *line) {
     const struct log *log = line->log;
     const bool is_limited =
         log->limits != NULL && line->level <= log->level && line->level < LOG_LEVEL_DEBUG;
-    struct log_rate *rate = is_limited ? find_log_rate_limit(log->limits, line->event) : NULL;
+    struct log_rate *rate = is_limited ? find_or_add_rate(log->limits, line->event) : NULL;
 
     if (rate != NULL) {
         const uint64_t now_ms = (uint64_t)clock_ms();
-        line->quiet = !rate_limit_allows_line(rate, now_ms, LOG_LIMIT_MS, LOG_LIMIT_LINES);
+        line->is_over_limit = !try_take_line(rate, now_ms, LOG_LIMIT_MS, LOG_LIMIT_LINES);
     } else {
-        line->quiet = false;
+        line->is_over_limit = false;
     }
 
     struct tm utc;
@@ -185,7 +199,7 @@ static void begin_log_line(struct line *line) {
     line->length = strftime(line->text, sizeof line->text, "%Y-%m-%dT%H:%M:%S", &utc);
     append_to_log_line(line, ".%03dZ level=%s event=%s", (int)(line->time_ms % 1000),
                        level_name[line->level], line->event);
-    line->head = line->length;
+    line->head_length = line->length;
 
     const bool has_left_out = rate != NULL && rate->before > 0;
     append_key_value(line, "left_out", has_left_out ? log_format_uint(rate->before).text : NULL);
@@ -207,7 +221,11 @@ struct log_number log_format_uint(uint64_t value) {
 
 /* Pass the line to the writer. If its queue is full, the next line says how many were lost. */
 static void write_line(struct line *line) {
-    static const int priority[] = {LOG_ERR, LOG_WARNING, LOG_NOTICE, LOG_INFO, LOG_DEBUG};
+    static const int priority[] = {
+        [LOG_LEVEL_ERROR] = LOG_ERR,     [LOG_LEVEL_WARNING] = LOG_WARNING,
+        [LOG_LEVEL_NOTICE] = LOG_NOTICE, [LOG_LEVEL_INFO] = LOG_INFO,
+        [LOG_LEVEL_DEBUG] = LOG_DEBUG,
+    };
     const struct log *log = line->log;
     const uint64_t lost = log->limits != NULL ? log->limits->lost : 0;
     /* A line for syslog has neither the time nor the newline. */
@@ -216,7 +234,7 @@ static void write_line(struct line *line) {
     append_key_value(line, "lost", lost > 0 ? log_format_uint(lost).text : NULL);
     line->text[line->length] = '\n';
 
-    struct writer_line out = {.fd = log->to_syslog ? -1 : log->fd,
+    struct writer_line out = {.fd = log->to_syslog ? WRITER_TO_SYSLOG : log->fd,
                               .priority = LOG_DAEMON | priority[line->level],
                               .length = line->length - start + (log->to_syslog ? 0 : 1)};
     memcpy(out.text, line->text + start, out.length);
@@ -227,16 +245,18 @@ static void write_line(struct line *line) {
     }
 }
 
+/* Pass a complete line to the ring and to the writer, as far as each of them should get it. */
 static void finish_log_line(struct line *line) {
     if (event_belongs_in_ring_buffer(line->log, line->level, line->event)) {
         /* The ring keeps only the pairs, without the space before the first one. */
-        const size_t start = line->length > line->head ? line->head + 1 : line->head;
-        event_ring_add(line->log->events, strcmp(line->event, grant_event) == 0, line->time_ms,
-                       level_name[line->level], line->event, line->text + start,
-                       line->length - start);
+        const size_t start =
+            line->length > line->head_length ? line->head_length + 1 : line->head_length;
+        const bool is_frequent = strcmp(line->event, grant_event) == 0;
+        event_ring_add(line->log->events, is_frequent, line->time_ms, level_name[line->level],
+                       line->event, line->text + start, line->length - start);
     }
 
-    if (line->level <= line->log->level && !line->quiet) {
+    if (line->level <= line->log->level && !line->is_over_limit) {
         write_line(line);
     }
 }

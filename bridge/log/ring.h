@@ -33,6 +33,6 @@ void event_ring_add(struct event_ring *events, bool is_frequent, int64_t time_ms
  * Convert events to JSON, the oldest first: [{"number": N, "time_ms": T, "level": "...", "event":
  * "...", "text": "..."}, ...]. Numbers start at 1 and grow by one; only those above `after` are
  * included.
- * @return a new object, without events that there was no memory for; NULL: out of memory.
+ * @return a new array, without events that there was no memory for; NULL: out of memory.
  */
 json_t *event_ring_json(struct event_ring *events, uint64_t after);

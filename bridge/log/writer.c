@@ -1,6 +1,10 @@
 /* SPDX-License-Identifier: MIT */
-/* The thread that writes the lines of the log (writer.h). Its queue is a socket pair: each line
- * travels as one packet, and the thread answers with one byte when it has written that line. */
+/*
+ * The thread that writes the lines of the log, so that a blocked sink cannot stop the bridge
+ * (writer.h). Its queue is a socket pair. Each line travels as one packet, and the thread answers
+ * with one byte when it has written that line. The caller counts these bytes to know how many lines
+ * are still pending.
+ */
 #include "bridge/log/writer.h"
 
 #include <errno.h>
@@ -13,6 +17,9 @@
 /* How long a caller waits for its line, so that it is normally written before the bridge acts. */
 enum { WAIT_MS = 200 };
 
+enum { CALLER_END, THREAD_END }; /* the indexes of writer.queue */
+enum { NO_TIMEOUT = -1 };        /* for poll() */
+
 static void write_line(const struct writer_line *line) {
     if (line->fd < 0) {
         syslog(line->priority, "%.*s", (int)line->length, line->text);
@@ -20,18 +27,19 @@ static void write_line(const struct writer_line *line) {
     }
 
     /* The descriptor can be non-blocking. A failure to write the log cannot be logged. */
-    (void)poll(&(struct pollfd){.fd = line->fd, .events = POLLOUT}, 1, -1);
+    struct pollfd sink = {.fd = line->fd, .events = POLLOUT};
+    (void)poll(&sink, 1, NO_TIMEOUT);
     (void)!write(line->fd, line->text, line->length);
 }
 
 static void *run_log_writer_thread(void *arg) {
     const struct writer *writer = arg;
-    const int queue = writer->queue[1];
+    const int queue = writer->queue[THREAD_END];
     struct writer_line line;
 
     while (TEMP_FAILURE_RETRY(recv(queue, &line, sizeof line, 0)) > 0) {
         write_line(&line);
-        (void)send(queue, "", 1, MSG_NOSIGNAL);
+        (void)send(queue, "", 1, MSG_NOSIGNAL); /* one byte: the line is written */
     }
     return NULL;
 }
@@ -53,7 +61,7 @@ bool log_writer_start(struct writer *writer) {
 }
 
 void log_writer_flush(struct writer *writer, int timeout_ms) {
-    struct pollfd written = {.fd = writer->queue[0], .events = POLLIN};
+    struct pollfd written = {.fd = writer->queue[CALLER_END], .events = POLLIN};
     char byte;
 
     while (writer->pending > 0) {
@@ -71,10 +79,10 @@ bool log_writer_put(struct writer *writer, const struct writer_line *line) {
     }
 
     /* Count the lines that were written meanwhile, without waiting. */
-    log_writer_flush(writer, 0);
+    log_writer_flush(writer, /* timeout_ms = */ 0);
 
     const size_t size = offsetof(struct writer_line, text) + line->length;
-    if (send(writer->queue[0], line, size, MSG_DONTWAIT | MSG_NOSIGNAL) < 0) {
+    if (send(writer->queue[CALLER_END], line, size, MSG_DONTWAIT | MSG_NOSIGNAL) < 0) {
         return false;
     }
 

@@ -9,23 +9,24 @@
 #include <stddef.h>
 
 enum { WRITER_LINE_MAX = 2048 };
+enum { WRITER_TO_SYSLOG = -1 }; /**< in place of a descriptor */
 
 struct writer_line {
-    int fd;       /**< receives the text by one write(); -1: syslog */
+    int fd;       /**< receives the text by one write(); or WRITER_TO_SYSLOG */
     int priority; /**< for syslog(3) */
     size_t length;
     char text[WRITER_LINE_MAX];
 };
 
 struct writer {
-    int queue[2];     /**< lines go from 0 to 1, and a byte returns for each one that is written */
+    int queue[2];     /**< a socket pair between the caller and the thread */
     unsigned pending; /**< lines that are not written yet */
 };
 
 /** Start the thread. It never ends, so `writer` must stay valid. @return false: errno says why */
 bool log_writer_start(struct writer *writer);
 
-/** Write a line. Waits for that for a moment, unless earlier lines still wait.
+/** Queue a line, and wait a moment until it is written, unless earlier lines are still queued.
  * @param writer  NULL: write in this thread, which can block
  * @return false: the queue is full, and the line is lost */
 bool log_writer_put(struct writer *writer, const struct writer_line *line);
