@@ -1,7 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * The entry point of slotshare-bridge: parse the command line, open the daemon (daemon/daemon.h),
- * and run its main loop.
+ * The entry point of slotshare-bridge, the daemon that connects this host's segment to those of the
+ * other members. This file parses the command line, starts the log and the watchdog, opens the
+ * daemon (daemon/daemon.h) and runs its main loop. The way in which that loop ends, an
+ * enum daemon_end, becomes the exit status.
  */
 #include <errno.h>
 #include <signal.h>
@@ -29,35 +31,66 @@ enum { EXIT_START = 1, EXIT_USAGE = 2 };
 /* A result of parse_arguments() that is no exit status. */
 enum { KEEP_RUNNING = -1 };
 
-struct arguments {
+/* The command line, and what lives as long as the process. */
+struct program {
     struct daemon_options options;
-    const char *level, *sink;
+    const char *level, *sink; /* the values of --log-level and --log; NULL: not given */
     bool foreground, version;
+
     struct log log;
     struct writer writer;
     struct watchdog watchdog; /* never freed, because it also watches the end of the process */
 };
 
-#define AT(field) offsetof(struct arguments, field)
+#define AT(field) offsetof(struct program, field)
 static const struct option_row option_rows[] = {
-    {'c', OPTION_TEXT, "config", "FILE", AT(options.config), 0, 0,
-     "the configuration (default: this host's slotshare.ini)"},
-    {'n', OPTION_TEXT, "name", "NAME", AT(options.name), 0, 0,
-     "name of the segment, instead of the configured one"},
-    {'d', OPTION_TEXT, "directory", "DIR", AT(options.directory), 0, 0,
-     "directory of segments, instead of the configured one\n"
-     "(default: $SLOTSHARE_DIR, else /run/slotshare)"},
-    {0, OPTION_FLAG, "found", NULL, AT(options.found), 0, 0,
-     "found a new cluster with this file: do not wait until all members\n"
-     "have started with the same file. Only on one host: two that are\n"
-     "founded with different files can exceed limits. On a single host: it\n"
-     "has sent nothing yet, so rate limits need not wait"},
-    {'l', OPTION_TEXT, "log-level", "L", AT(level), 0, 0,
-     "error, warning, notice, info or debug; overrides log_level in FILE\n"
-     "(default: info)"},
-    {0, OPTION_TEXT, "log", "WHERE", AT(sink), 0, 0, "stderr or syslog; overrides FILE"},
-    {0, OPTION_FLAG, "foreground", NULL, AT(foreground), 0, 0, "accepted; there is no other mode"},
-    {'V', OPTION_FLAG, "version", NULL, AT(version), 0, 0, "show the version and exit"},
+    {.letter = 'c',
+     .kind = OPTION_TEXT,
+     .name = "config",
+     .argument = "FILE",
+     .offset = AT(options.config),
+     .help = "the configuration (default: this host's slotshare.ini)"},
+    {.letter = 'n',
+     .kind = OPTION_TEXT,
+     .name = "name",
+     .argument = "NAME",
+     .offset = AT(options.name),
+     .help = "name of the segment, instead of the configured one"},
+    {.letter = 'd',
+     .kind = OPTION_TEXT,
+     .name = "directory",
+     .argument = "DIR",
+     .offset = AT(options.directory),
+     .help = "directory of segments, instead of the configured one\n"
+             "(default: $SLOTSHARE_DIR, else /run/slotshare)"},
+    {.kind = OPTION_FLAG,
+     .name = "found",
+     .offset = AT(options.found),
+     .help = "found a new cluster with this file: do not wait until all members\n"
+             "have started with the same file. Only on one host: two that are\n"
+             "founded with different files can exceed limits. On a single host: it\n"
+             "has sent nothing yet, so rate limits need not wait"},
+    {.letter = 'l',
+     .kind = OPTION_TEXT,
+     .name = "log-level",
+     .argument = "L",
+     .offset = AT(level),
+     .help = "error, warning, notice, info or debug; overrides log_level in FILE\n"
+             "(default: info)"},
+    {.kind = OPTION_TEXT,
+     .name = "log",
+     .argument = "WHERE",
+     .offset = AT(sink),
+     .help = "stderr or syslog; overrides FILE"},
+    {.kind = OPTION_FLAG,
+     .name = "foreground",
+     .offset = AT(foreground),
+     .help = "accepted; there is no other mode"},
+    {.letter = 'V',
+     .kind = OPTION_FLAG,
+     .name = "version",
+     .offset = AT(version),
+     .help = "show the version and exit"},
     OPTION_ROW_HELP,
 };
 
@@ -115,48 +148,50 @@ static int exit_status_of_parser(int status) {
 
 /* Apply --log-level and --log, which take precedence over the configuration.
  * @return KEEP_RUNNING, or the exit status */
-static int apply_log_options(struct arguments *arguments) {
-    struct log *log = &arguments->log;
+static int apply_log_options(struct program *program) {
+    struct log *log = &program->log;
 
-    log->fixed_level = arguments->level != NULL;
-    if (log->fixed_level && !log_level_parse(arguments->level, &log->level)) {
+    log->fixed_level = program->level != NULL;
+    if (log->fixed_level && !log_level_parse(program->level, &log->level)) {
         return report_invalid_option("log-level", "error, warning, notice, info or debug",
-                                     arguments->level);
+                                     program->level);
     }
 
-    log->fixed_sink = arguments->sink != NULL;
-    log->to_syslog = log->fixed_sink && strcmp(arguments->sink, "syslog") == 0;
-    if (log->fixed_sink && !log->to_syslog && strcmp(arguments->sink, "stderr") != 0) {
-        return report_invalid_option("log", "stderr or syslog", arguments->sink);
+    log->fixed_sink = program->sink != NULL;
+    log->to_syslog = log->fixed_sink && strcmp(program->sink, "syslog") == 0;
+    if (log->fixed_sink && !log->to_syslog && strcmp(program->sink, "stderr") != 0) {
+        return report_invalid_option("log", "stderr or syslog", program->sink);
     }
     return KEEP_RUNNING;
 }
 
 /* Parse the command line, and answer --help and --version.
  * @return KEEP_RUNNING, or the exit status */
-static int parse_arguments(int argc, char **argv, struct arguments *out) {
-    const int status = command_parse(&command, argc, argv, out, NULL);
-    if (status >= 0) {
+static int parse_arguments(int argc, char **argv, struct program *program) {
+    const int status = command_parse(&command, argc, argv, program, /* first = */ NULL);
+    if (status >= 0) { /* after --help, or an error */
         return exit_status_of_parser(status);
     }
-    if (out->version) {
+    if (program->version) {
         (void)puts("slotshare-bridge " SLOTSHARE_VERSION);
         return fflush(stdout) == 0 ? 0 : EXIT_START;
     }
 
-    if (out->options.config == NULL) {
-        out->options.config = conf_find_usual_file();
+    if (program->options.config == NULL) {
+        program->options.config = conf_find_usual_file();
     }
-    if (out->options.config == NULL) {
+    if (program->options.config == NULL) {
         (void)command_print_usage_error(&command, "--config FILE is missing");
         return EXIT_USAGE;
     }
-    out->options.config = text_full_path(out->options.config);
+    program->options.config = text_full_path(program->options.config);
 
-    return apply_log_options(out);
+    return apply_log_options(program);
 }
 
-static int block_signals(void) {
+/* Block the signals that the daemon fetches by itself, and ignore others that would end it.
+ * @return 0; -1: errno says why */
+static int set_up_signals(void) {
     sigset_t signals = watchdog_termination_signals_with(SIGHUP);
     sigaddset(&signals, SIGPWR); /* checkpoint_write_final() looks for it */
 
@@ -167,70 +202,71 @@ static int block_signals(void) {
 }
 
 /* Open the daemon, and run it until it ends. @return the exit status */
-static int run_bridge(struct arguments *arguments) {
+static int run_bridge(struct program *program) {
     struct conf_errors errors = {0};
     struct daemon *daemon = NULL;
 
     openlog("slotshare-bridge", LOG_PID, LOG_DAEMON);
-    int result = daemon_open(&daemon, &arguments->options, &arguments->log, &errors);
+    const int open_result = daemon_open(&daemon, &program->options, &program->log, &errors);
     for (size_t i = 0; i < errors.count; i++) {
         (void)fprintf(stderr, "%s\n", errors.line[i]);
     }
     conf_errors_free(&errors);
-    if (result != 0) {
-        return result == DAEMON_MISCONFIGURED ? EX_CONFIG : EXIT_START;
+    if (open_result != 0) {
+        return open_result == DAEMON_MISCONFIGURED ? EX_CONFIG : EXIT_START;
     }
 
-    result =
-        watchdog_start(&arguments->watchdog, WATCHDOG_TICKS, WATCHDOG_TICK_MS, arguments->log.fd);
-    if (result != 0) {
+    const int watchdog_error =
+        watchdog_start(&program->watchdog, WATCHDOG_TICKS, WATCHDOG_TICK_MS, program->log.fd);
+    if (watchdog_error != 0) {
         (void)fprintf(stderr, "slotshare-bridge: cannot start the watchdog: %s\n",
-                      strerror(result));
+                      strerror(watchdog_error));
         return EXIT_START;
     }
 
     notify_systemd("READY=1");
-    enum daemon_end end = daemon_run(daemon, &arguments->watchdog);
+    enum daemon_end end = daemon_run(daemon, &program->watchdog);
     notify_systemd("STOPPING=1");
 
     daemon_close(daemon);
-    log_event(&arguments->log, LOG_LEVEL_NOTICE, "stopped", NULL);
+    log_event(&program->log, LOG_LEVEL_NOTICE, "stopped", NULL);
     return (int)end;
 }
 
 int main(int argc, char **argv) {
     struct log_limits limits = {0};
-    struct arguments arguments = {
+    struct program program = {
         .log = {.fd = STDERR_FILENO, .level = LOG_LEVEL_INFO, .limits = &limits}};
 
     stdio_guard_open();
 
-    /* An internal command, by which `slotshare leave` turns a member into a single host. */
+    /* An internal command, by which `slotshare leave` turns a member into a single host:
+     * slotshare-bridge __single PATH USAGE */
     if (argc == 4 && strcmp(argv[1], "__single") == 0) {
         return daemon_make_single_host(argv[2], argv[3]);
     }
 
     /* Block signals first, so that an early SIGHUP does not end the process. */
-    if (block_signals() != 0) {
+    if (set_up_signals() != 0) {
         (void)fprintf(stderr, "slotshare-bridge: cannot block signals: %s\n", strerror(errno));
         return EXIT_START;
     }
 
-    int status = parse_arguments(argc, argv, &arguments);
-    if (status >= 0) {
-        return status;
+    const int early_status = parse_arguments(argc, argv, &program);
+    if (early_status >= 0) { /* not KEEP_RUNNING */
+        return early_status;
     }
 
-    arguments.log.events = event_ring_create(); /* never freed; NULL: no events are kept */
-    if (!log_writer_start(&arguments.writer)) {
+    program.log.events = event_ring_create(); /* never freed; NULL: no events are kept */
+    if (!log_writer_start(&program.writer)) {
         (void)fprintf(stderr, "slotshare-bridge: too little memory, or no thread for the log: %s\n",
                       strerror(errno));
         return EXIT_START;
     }
-    arguments.log.writer = &arguments.writer;
+    program.log.writer = &program.writer;
 
-    status = run_bridge(&arguments);
-    log_writer_flush(&arguments.writer, FLUSH_MS);
+    const int status = run_bridge(&program);
+    log_writer_flush(&program.writer, FLUSH_MS);
 
     /* Not exit(), because threads of the network library still run. */
     _exit(status);
