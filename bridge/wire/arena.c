@@ -1,11 +1,15 @@
 /* SPDX-License-Identifier: MIT */
-/* An arena allocator that takes its memory in chunks, up to a bound (arena.h). */
+/*
+ * An arena allocator for the memory of one message (arena.h). It takes zeroed chunks from calloc(),
+ * and hands out consecutive pieces of the newest one. Nothing is freed before the whole arena is.
+ * The sizes of all chunks together never exceed arena.max, whatever a message asks for.
+ */
 #include "bridge/wire/arena.h"
 
 #include <stdalign.h>
 #include <stdlib.h>
 
-enum { CHUNK_MIN = 16 * 1024 };
+enum { CHUNK_MIN = 16 * 1024 }; /* bytes; a larger allocation gets a chunk of its own size */
 
 struct arena_chunk {
     struct arena_chunk *next;

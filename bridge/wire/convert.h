@@ -20,7 +20,7 @@ bool wire_body_encode(struct arena *arena, const struct wire_message *from,
 struct body_reader {
     uint64_t from, self;            /**< name_hash() of the sender and of this node */
     const struct wire_names *names; /**< converts between this node's keys and names */
-    bool records;                   /**< take the records of a heartbeat, too */
+    bool with_records;              /**< take the records of a heartbeat, too */
 };
 
 /** Check the body of an envelope, and copy it. The copy points to memory of the arena and of the

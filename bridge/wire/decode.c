@@ -1,7 +1,12 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Decode the messages of other bridges, and reassemble those that were sent in fragments. A peer
- * can send any bytes, so every field is validated here before other code sees it.
+ * Decode the messages of one other bridge (wire_decode() in wire.h). A peer can send any bytes, so
+ * every field is validated before other code sees it, and all memory comes from a bounded arena.
+ *
+ * Each message arrives in an *envelope* (wire.proto), whose cluster, version and sender are checked
+ * here. convert.c checks and copies its body. The body can also be a *fragment*: a piece of the
+ * bytes of an envelope that was too large for the network. The fragments of one message must arrive
+ * in their order, and are collected until the last one is there.
  */
 #include <stdlib.h>
 #include <string.h>
@@ -10,24 +15,25 @@
 #include "conf/cluster/base_share.h"
 
 enum {
-    /* A part has an envelope around it, and may have fields of later versions. */
+    /* A fragment has an envelope around it, and may have fields of later versions. */
     MESSAGE_MAX = WIRE_PART_MAX + 4096,
-    FRAGMENTS_MAX = 64, /* the most parts of one message */
+    FRAGMENTS_MIN = 2,  /* a message that fits into one is not split */
+    FRAGMENTS_MAX = 64, /* the most fragments of one message */
 };
 
 struct wire_decoder {
     struct arena arena;
     ProtobufCAllocator allocator; /* allocates from the arena */
     char cluster[SLOTSHARE_NAME_MAX + 1];
-    char from[SLOTSHARE_BINDING_MAX + 1];
-    uint64_t from_hash, self;
+    char from[SLOTSHARE_BINDING_MAX + 1]; /* the name of the member that sends */
+    uint64_t from_hash, self_hash;        /* name_hash() of that member, and of this node */
 
-    /* A large message of which parts have arrived. */
-    uint8_t *whole;
+    /* A large message of which fragments have arrived. */
+    uint8_t *whole; /* its bytes so far; not in the arena, which is emptied for each fragment */
     size_t whole_size;
-    uint64_t whole_number;
-    uint32_t whole_next;  /* the index of the part that must follow; 0: no message is under way */
-    uint32_t whole_count; /* the number of its parts */
+    uint64_t whole_number;   /* the sender's number for it, which each fragment repeats */
+    uint32_t next_fragment;  /* the index that must follow; 0: no message is under way */
+    uint32_t fragment_count; /* the number of its fragments */
 };
 
 const char *wire_strerror(enum wire_result result) {
@@ -77,7 +83,7 @@ struct wire_decoder *wire_decoder_create(const char *cluster, const char *from, 
     strncpy(decoder->cluster, cluster, sizeof decoder->cluster - 1);
     strncpy(decoder->from, from, sizeof decoder->from - 1);
     decoder->from_hash = name_hash_text(from);
-    decoder->self = self;
+    decoder->self_hash = self;
     return decoder;
 }
 
@@ -91,57 +97,58 @@ void wire_decoder_destroy(struct wire_decoder *decoder) {
     free(decoder);
 }
 
-/* ---- envelopes, and messages in parts ---- */
+/* ---- envelopes, and messages in fragments ---- */
 
-static bool fragment_is_well_formed(const Wire__Fragment *part) {
-    if (part->count < 2 || part->count > FRAGMENTS_MAX) {
+static bool fragment_is_well_formed(const Wire__Fragment *fragment) {
+    if (fragment->count < FRAGMENTS_MIN || fragment->count > FRAGMENTS_MAX) {
         return false;
     }
-    return part->index < part->count && part->data.len != 0;
+    return fragment->index < fragment->count && fragment->data.len != 0;
 }
 
-/* Append a part to the large message that is under way. Parts must arrive in their order.
+/* Append a fragment to the large message that is under way. Fragments must arrive in their order.
  * @return WIRE_OK if the message is complete now, WIRE_MORE if it is not, or an error */
 static enum wire_result store_message_fragment(struct wire_decoder *decoder,
-                                               const Wire__Fragment *part) {
+                                               const Wire__Fragment *fragment) {
     /* Any error abandons the message. */
-    const uint32_t expected = decoder->whole_next;
-    decoder->whole_next = 0;
+    const uint32_t expected = decoder->next_fragment;
+    decoder->next_fragment = 0;
 
-    if (!fragment_is_well_formed(part)) {
+    if (!fragment_is_well_formed(fragment)) {
         return WIRE_ERANGE;
     }
-    if (part->index == 0) {
+    if (fragment->index == 0) {
         decoder->whole_size = 0;
-    } else if (part->index != expected || part->number != decoder->whole_number ||
-               part->count != decoder->whole_count) {
+    } else if (fragment->index != expected || fragment->number != decoder->whole_number ||
+               fragment->count != decoder->fragment_count) {
         return WIRE_EPART;
     }
-    if (part->data.len > WIRE_WHOLE_MAX - decoder->whole_size) {
+    if (fragment->data.len > WIRE_WHOLE_MAX - decoder->whole_size) {
         return WIRE_ESIZE;
     }
 
-    uint8_t *larger = realloc(decoder->whole, decoder->whole_size + part->data.len);
+    uint8_t *larger = realloc(decoder->whole, decoder->whole_size + fragment->data.len);
     if (larger == NULL) {
         return WIRE_EMEMORY;
     }
-    memcpy(larger + decoder->whole_size, part->data.data, part->data.len);
+    memcpy(larger + decoder->whole_size, fragment->data.data, fragment->data.len);
     decoder->whole = larger;
-    decoder->whole_size += part->data.len;
-    decoder->whole_number = part->number;
-    decoder->whole_count = part->count;
+    decoder->whole_size += fragment->data.len;
+    decoder->whole_number = fragment->number;
+    decoder->fragment_count = fragment->count;
 
-    if (part->index + 1 == part->count) {
+    if (fragment->index + 1 == fragment->count) {
         return WIRE_OK;
     }
-    decoder->whole_next = part->index + 1;
+    decoder->next_fragment = fragment->index + 1;
     return WIRE_MORE;
 }
 
 /* Return true if this version can read the message. Each side states the oldest version that it is
  * compatible with, and the other side must have at least that. */
 static bool version_is_supported(const Wire__Envelope *envelope) {
-    uint32_t oldest = envelope->oldest != 0 ? envelope->oldest : envelope->version;
+    /* 0 stands for the sender's own version. */
+    const uint32_t oldest = envelope->oldest != 0 ? envelope->oldest : envelope->version;
 
     return envelope->version >= WIRE_OLDEST && oldest <= WIRE_VERSION &&
            oldest <= envelope->version;
@@ -170,7 +177,7 @@ static enum wire_result unpack_and_check_envelope(struct wire_decoder *decoder,
     return strcmp((*out)->from, decoder->from) == 0 ? WIRE_OK : WIRE_EFROM;
 }
 
-/* Replace *envelope with the large message whose last part has just been stored. */
+/* Replace *envelope with the large message whose last fragment has just been stored. */
 static enum wire_result unpack_reassembled_message(struct wire_decoder *decoder,
                                                    Wire__Envelope **envelope) {
     arena_free(&decoder->arena);
@@ -178,13 +185,13 @@ static enum wire_result unpack_reassembled_message(struct wire_decoder *decoder,
     const enum wire_result result =
         unpack_and_check_envelope(decoder, decoder->whole, decoder->whole_size, envelope);
     if (result == WIRE_OK && (*envelope)->body_case == WIRE__ENVELOPE__BODY_FRAGMENT) {
-        return WIRE_EMALFORMED; /* a part within a part */
+        return WIRE_EMALFORMED; /* a fragment within a fragment */
     }
     return result;
 }
 
 enum wire_result wire_decode(struct wire_decoder *decoder, const uint8_t *bytes, size_t size,
-                             const struct wire_names *names, bool records,
+                             const struct wire_names *names, bool with_records,
                              struct wire_message *out) {
     Wire__Envelope *envelope = NULL;
 
@@ -197,13 +204,15 @@ enum wire_result wire_decode(struct wire_decoder *decoder, const uint8_t *bytes,
     if (result == WIRE_OK && envelope->body_case == WIRE__ENVELOPE__BODY_FRAGMENT) {
         result = store_message_fragment(decoder, envelope->fragment);
         if (result != WIRE_OK) {
-            return result;
+            return result; /* also WIRE_MORE */
         }
         result = unpack_reassembled_message(decoder, &envelope);
     }
 
-    const struct body_reader reader = {
-        .from = decoder->from_hash, .self = decoder->self, .names = names, .records = records};
+    const struct body_reader reader = {.from = decoder->from_hash,
+                                       .self = decoder->self_hash,
+                                       .names = names,
+                                       .with_records = with_records};
     if (result != WIRE_OK) {
         return result;
     }
