@@ -17,8 +17,8 @@
 #include "bridge/net/tls.h"
 
 enum {
-    NET_CONNECTIONS_MAX =
-        1024, /**< from others: more than all members and unauthenticated peers can have */
+    /** Accepted connections: more than all members and unauthenticated peers can have. */
+    NET_CONNECTIONS_MAX = 1024,
     NET_NAMES_MAX = 1024, /**< of members, and of former ones */
 };
 
@@ -28,30 +28,31 @@ struct subscriber {
     bool leaving; /**< the member was removed, but its connection may still be there */
     struct conf_member member;
     struct link *link;
-    int fd;        /**< readable when messages are there; belongs to nng */
-    bool outdated; /**< the link does not dial, because the certificates were replaced or the member
-                      was removed */
+    int fd; /**< readable when messages are there; belongs to nng */
+    /** The link does not dial, because the certificates were replaced or the member was removed. */
+    bool stopped_dialing;
     nng_msg *message; /**< the last one that net_receive() returned */
 
-    uint32_t known_pipe;  /**< the connection that was logged last */
-    uint64_t since_ms;    /**< when a connection was made or lost */
-    uint64_t received_ms; /**< when a message last arrived */
-    uint64_t next_probe_ms;
-    struct net_probe *probe;
+    uint32_t logged_pipe;    /**< the connection that was logged last, or LINK_NO_PIPE */
+    uint64_t since_ms;       /**< when a connection was made or lost */
+    uint64_t received_ms;    /**< when a message last arrived */
+    uint64_t next_probe_ms;  /**< 0: no probe was planned yet */
+    struct net_probe *probe; /**< NULL: none is under way */
     int family; /**< address family to dial, as a probe has found; AF_UNSPEC: the first address */
     /** The last reason for a failure that was logged. */
     char reason[sizeof((struct net_probe_result *)0)->reason];
     uint64_t next_log_ms; /**< when to log `reason` again */
-    uint32_t closed;      /**< id of the connection that was closed last */
-    unsigned lost; /**< failures of nng in a row: a probe reached the member, or a closed connection
-                      did not end */
+    uint32_t closed_pipe; /**< the connection that was closed last */
+    /** Failures of nng in a row: a probe has reached the member although nng has not, or a closed
+     * connection did not end. */
+    unsigned nng_failures;
 };
 
 /** Notices when the files of the certificates change. */
 struct net_watch {
     uint64_t next_ms;
-    /** State of the certificate files when they were read, and at the last poll. */
-    uint64_t known, seen;
+    uint64_t loaded_stamp; /**< a hash of the state of the files when they were read */
+    uint64_t polled_stamp; /**< the same at the last check */
 };
 
 struct net {
@@ -60,8 +61,8 @@ struct net {
     int event_fd; /**< readable when a connection to a member was opened or closed */
     struct refusal_stats refusals;
     struct net_tls_files files; /**< the certificates in use now; all NULL without TLS */
-    _Atomic int64_t
-        certificates_end; /**< tls_context_certificate_expiry(); other threads read it */
+    /** tls_context_certificate_expiry() of these files. Other threads read it. */
+    _Atomic int64_t certificates_expiry;
     struct net_watch watch;
     uint64_t maintained_ms; /**< when net_maintain_connections() was last called */
     struct subscriber subscriber[NET_MEMBERS_MAX];
@@ -71,23 +72,24 @@ struct net {
         char url[CONF_URL_MAX + 1]; /**< the URL to listen on */
         bool changed; /**< the URL has changed, but the publisher still listens on an earlier one */
         struct net_probe *probe; /**< finds the addresses of that URL */
-        uint64_t next_ms;
-        struct log_rate rate;
+        uint64_t next_ms;        /**< when to look these addresses up again */
+        struct log_rate rate;    /**< of the warning that none of them can be used */
     } listen_url;
     int listener;
-    int epoll; /**< edge-triggered: each connection is served until its socket blocks */
-    uint16_t port;
-    char address[INET6_ADDRSTRLEN];
-    struct message *greeting; /**< sent to all connections */
-    struct tls_context *tls;  /**< for new connections; NULL: plain TCP */
+    int epoll;     /**< edge-triggered: each connection is served until its socket blocks */
+    uint16_t port; /**< of the listener */
+    char address[INET6_ADDRSTRLEN]; /**< of the listener */
+    struct message *greeting;       /**< sent to all connections */
+    struct tls_context *tls;        /**< for new connections; NULL: plain TCP */
     struct connection *connection[NET_CONNECTIONS_MAX];
     size_t connections;
+    /** The names that may connect. connection.member is an index into this table. */
     struct known {
         char name[SLOTSHARE_BINDING_MAX + 1]; /**< "": never used, like all after it */
-        bool member;                          /**< it is a member now; false: it was one */
+        bool is_member;                       /**< it is a member now; false: it was one */
     } known[NET_NAMES_MAX];
-    size_t next_known; /**< the entry to use next, unless it has a member */
-    struct conf_join join[CONF_JOINS_MAX];
+    size_t next_known;                     /**< the entry to use next, unless it has a member */
+    struct conf_join join[CONF_JOINS_MAX]; /**< patterns for nodes that may join by themselves */
     uint32_t joins;
 };
 

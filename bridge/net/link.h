@@ -18,6 +18,9 @@
 
 struct link;
 
+/** nng calls a connection a *pipe*. No pipe has this id. */
+enum { LINK_NO_PIPE = 0 };
+
 /**
  * Open the socket, without dialing.
  * @param event_fd  an eventfd, which is written to when a connection was opened or has ended
@@ -38,5 +41,6 @@ void link_stop_dialing(struct link *link);
 
 /** @return the socket, to receive from it. */
 nng_socket link_socket(const struct link *link);
-/** @return the id of nng's pipe for the open connection; 0: there is none, or `link` is NULL. */
+/** @return the id of nng's pipe for the open connection; LINK_NO_PIPE: there is none, or `link` is
+ * NULL. */
 uint32_t link_nng_pipe_id(const struct link *link);

@@ -1,8 +1,13 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * The entry points of the network layer (net.h): open and close it, receive messages, and reload
- * the certificates when their files change. subscriber.c has the connections that this node makes
- * to other members, and publisher.c those that it accepts.
+ * The entry points of the network layer (net.h): open and close it, receive messages, and load the
+ * certificates. Between two members there are two connections, one for each direction.
+ * subscriber.c has those that this node makes and receives from, and publisher.c those that it
+ * accepts and sends to.
+ *
+ * The certificates can be replaced while the bridge runs, by a reload or just by changing their
+ * files. New connections then use the new ones, and open connections keep theirs. Files that
+ * cannot be used never replace those in use.
  */
 #include "bridge/net/net.h"
 
@@ -19,7 +24,10 @@
 #include "conf/cluster/member_url.h"
 #include "shm/util/text.h"
 
-enum { WATCH_MS = 5000 }; /* interval of checks for changed certificate files */
+enum {
+    WATCH_MS = 5000,               /* interval of checks for changed certificate files */
+    CERTIFICATE_ERROR_SIZE = 1024, /* for the message that says why they cannot be used */
+};
 
 /* ---- certificates, which may change while the bridge runs ---- */
 
@@ -48,7 +56,7 @@ enum net_renewal net_load_certificates(struct net *net, const char *const path[T
     }
 
     struct tls_context *context =
-        tls_context_open(&files, true, net->conf->node, error, error_size);
+        tls_context_open(&files, /* server = */ true, net->conf->node, error, error_size);
     if (context == NULL) {
         const int saved_errno = errno;
         net_tls_free(&files);
@@ -62,7 +70,7 @@ enum net_renewal net_load_certificates(struct net *net, const char *const path[T
     }
 
     /* Replace the files even if their contents are the same, because the paths may have changed. */
-    net->certificates_end = tls_context_certificate_expiry(context);
+    net->certificates_expiry = tls_context_certificate_expiry(context);
     net_tls_free(&net->files);
     net->files = files;
     if (unchanged) {
@@ -83,12 +91,13 @@ enum net_renewal net_load_certificates(struct net *net, const char *const path[T
 
 /* Return a hash of the inodes and change times of the files in use, so that a change shows. */
 static uint64_t certificate_files_stamp(const struct net *net) {
+    enum { HASH_MULTIPLIER = 31, SECOND_NS = 1000000000 };
     uint64_t stamp = 0;
 
     for (size_t i = 0; i < TLS_FILES; i++) {
         struct stat info = {0}; /* a file that is missing counts as zeros */
         (void)stat(net->files.path[i], &info);
-        stamp = 31 * stamp + info.st_ino + (uint64_t)info.st_ctim.tv_sec * 1000000000 +
+        stamp = HASH_MULTIPLIER * stamp + info.st_ino + (uint64_t)info.st_ctim.tv_sec * SECOND_NS +
                 (uint64_t)info.st_ctim.tv_nsec;
     }
     return stamp;
@@ -99,8 +108,8 @@ static enum net_renewal reload_certificates(struct net *net, const char *const p
                                             char *error, size_t error_size) {
     const enum net_renewal result = net_load_certificates(net, path, error, error_size);
 
-    net->watch.seen = certificate_files_stamp(net);
-    net->watch.known = net->watch.seen;
+    net->watch.polled_stamp = certificate_files_stamp(net);
+    net->watch.loaded_stamp = net->watch.polled_stamp;
 
     if (result == NET_RENEWAL_NEW) {
         log_event(net->log, LOG_LEVEL_INFO, "certificates_renewed", "certificate",
@@ -129,11 +138,13 @@ static bool is_new_listen_url(const struct net *net, const char *url) {
 
 enum net_renewal net_reload_certificates(struct net *net, const struct conf *conf, char *error,
                                          size_t error_size) {
-    const char *const path[TLS_FILES] = {conf->certificate, conf->key, conf->ca};
+    const char *const path[TLS_FILES] = {
+        [TLS_CERTIFICATE] = conf->certificate, [TLS_KEY] = conf->key, [TLS_CA] = conf->ca};
 
     error[0] = '\0';
     copy_auto_join_patterns(net, conf);
 
+    /* If this node's URL has changed, make publisher_rebind_if_moved() move the listener there. */
     const char *url = conf_own_url(conf);
     if (is_new_listen_url(net, url)) {
         net_probe_free(net->listen_url.probe);
@@ -150,7 +161,7 @@ enum net_renewal net_reload_certificates(struct net *net, const struct conf *con
 /* Replacing the three files is not atomic, so wait until two checks find the same state. */
 void net_reload_changed_certificates(struct net *net, uint64_t now_ms) {
     struct net_watch *watch = &net->watch;
-    char error[1024];
+    char error[CERTIFICATE_ERROR_SIZE];
 
     if (!net_has_tls(net) || now_ms < watch->next_ms) {
         return;
@@ -158,16 +169,16 @@ void net_reload_changed_certificates(struct net *net, uint64_t now_ms) {
     watch->next_ms = now_ms + WATCH_MS;
 
     const uint64_t stamp = certificate_files_stamp(net);
-    const bool settled = stamp == watch->seen;
-    watch->seen = stamp;
-    if (stamp != watch->known && settled) {
+    const bool settled = stamp == watch->polled_stamp;
+    watch->polled_stamp = stamp;
+    if (stamp != watch->loaded_stamp && settled) {
         (void)reload_certificates(net, (const char *const *)net->files.path, error, sizeof error);
     }
 }
 
 /* ---- opening and closing ---- */
 
-enum { REASON_SIZE = CONF_URL_MAX + 100 }; /* for choose_listen_address() */
+enum { REASON_SIZE = CONF_URL_MAX + 100 }; /* a host name, an address and a few words */
 
 /* nng resolves the address with AI_ADDRCONFIG, which refuses "::" on a host that has addresses of
  * IPv4 only, as many containers do. */
@@ -191,12 +202,13 @@ const char *net_wildcard_address(void) {
  * be a loopback address here, which no other host reaches: Debian's installer writes "127.0.1.1
  * HOST" into /etc/hosts. Then listen on all addresses. Without TLS that could let unauthenticated
  * peers in, so the operator must decide.
+ * @param url     CONF_URL_MAX + 1 bytes; gets the chosen URL
  * @param reason  REASON_SIZE bytes; set only if the configured URL cannot be used
  * @return 0, or NET_LATER, because the address of the name can change */
 static int choose_listen_address(const struct net *net, char *url, char *reason, char *error,
-                                 size_t size) {
+                                 size_t error_size) {
     const char *configured = conf_own_url(net->conf);
-    const char *port = strrchr(configured, ':');
+    const char *colon_and_port = strrchr(configured, ':');
     char name[CONF_URL_MAX + 1];
     char address[ADDRESS_TEXT];
 
@@ -207,29 +219,34 @@ static int choose_listen_address(const struct net *net, char *url, char *reason,
 
     (void)snprintf(reason, REASON_SIZE, "on this host, %s is %s (see /etc/hosts)", name, address);
     if (!value_url_uses_tls(configured)) {
-        (void)snprintf(error, size,
+        (void)snprintf(error, error_size,
                        "cannot listen on %s: %s, so other members cannot reach it: set listen = "
                        "tcp://ADDRESS%s in [node]",
-                       configured, reason, port);
+                       configured, reason, colon_and_port);
         return NET_LATER;
     }
 
-    (void)snprintf(url, CONF_URL_MAX + 1, "tls+tcp://%s%s", net_wildcard_address(), port);
+    (void)snprintf(url, CONF_URL_MAX + 1, "tls+tcp://%s%s", net_wildcard_address(), colon_and_port);
     return 0;
 }
 
-static int open_publisher(struct net *net, char *error, size_t error_size) {
+/* Load the certificates if they are needed, listen, and allow the members to connect.
+ * @return as net_open() */
+static int start_publishing(struct net *net, char *error, size_t error_size) {
     const struct conf *conf = net->conf;
-    const char *const path[TLS_FILES] = {conf->certificate, conf->key, conf->ca};
+    const char *const path[TLS_FILES] = {
+        [TLS_CERTIFICATE] = conf->certificate, [TLS_KEY] = conf->key, [TLS_CA] = conf->ca};
     char url[CONF_URL_MAX + 1];
     char reason[REASON_SIZE] = "";
 
     if (choose_listen_address(net, url, reason, error, error_size) != 0) {
         return NET_LATER;
     }
-    if (value_url_uses_tls(url) &&
-        net_load_certificates(net, path, error, error_size) == NET_RENEWAL_BAD) {
-        return errno == EAGAIN ? NET_LATER : -1;
+    if (value_url_uses_tls(url)) {
+        const enum net_renewal renewal = net_load_certificates(net, path, error, error_size);
+        if (renewal == NET_RENEWAL_BAD) {
+            return errno == EAGAIN ? NET_LATER : -1; /* EAGAIN: only their time is wrong */
+        }
     }
 
     (void)snprintf(net->listen_url.url, sizeof net->listen_url.url, "%s", conf_own_url(net->conf));
@@ -242,8 +259,7 @@ static int open_publisher(struct net *net, char *error, size_t error_size) {
                   "so this bridge listens on all addresses; listen in [node] can name one", NULL);
     }
 
-    /* Allow all members in the file, even before they are added, so that they can connect at once.
-     */
+    /* Allow all members in the file, even before they are added, so that they connect at once. */
     for (uint32_t i = 0; i < conf->members; i++) {
         if (i != conf->self) {
             publisher_allow_member(net, conf->member[i].name);
@@ -272,15 +288,16 @@ int net_open(struct net **out, const struct conf *conf, const struct log *log, c
     net->epoll = -1;
     net->listener = -1;
 
-    int rc;
+    int result;
     if (net->event_fd < 0) {
-        rc = text_format_error(error, error_size, "cannot make an eventfd: %s", strerror(errno));
+        result =
+            text_format_error(error, error_size, "cannot make an eventfd: %s", strerror(errno));
     } else {
-        rc = open_publisher(net, error, error_size);
+        result = start_publishing(net, error, error_size);
     }
-    if (rc != 0) {
+    if (result != 0) {
         net_close(net);
-        return rc;
+        return result;
     }
 
     *out = net;
@@ -304,22 +321,22 @@ void net_close(struct net *net) {
 /* ---- messages ---- */
 
 int net_event_fd(const struct net *net) {
-    return net->epoll;
+    return net->epoll; /* watches net->event_fd, the listener and the accepted connections */
 }
 
-int net_member_fd(const struct net *net, uint32_t i) {
-    if (i >= NET_MEMBERS_MAX || !net->subscriber[i].used) {
+int net_member_fd(const struct net *net, uint32_t index) {
+    if (index >= NET_MEMBERS_MAX || !net->subscriber[index].used) {
         return -1;
     }
-    return net->subscriber[i].fd;
+    return net->subscriber[index].fd;
 }
 
-bool net_receive(struct net *net, uint32_t i, uint64_t now_ms, struct net_message *out) {
-    if (i >= NET_MEMBERS_MAX || net->subscriber[i].link == NULL) {
+bool net_receive(struct net *net, uint32_t index, uint64_t now_ms, struct net_message *out) {
+    if (index >= NET_MEMBERS_MAX || net->subscriber[index].link == NULL) {
         return false;
     }
 
-    struct subscriber *subscriber = &net->subscriber[i];
+    struct subscriber *subscriber = &net->subscriber[index];
     subscriber_free_last_message(subscriber);
     if (nng_recvmsg(link_socket(subscriber->link), &subscriber->message, NNG_FLAG_NONBLOCK) != 0) {
         return false;
@@ -331,13 +348,13 @@ bool net_receive(struct net *net, uint32_t i, uint64_t now_ms, struct net_messag
     return true;
 }
 
-bool net_member_is_connected(const struct net *net, uint32_t i) {
-    return i < NET_MEMBERS_MAX && net->subscriber[i].used &&
-           link_nng_pipe_id(net->subscriber[i].link) != 0;
+bool net_member_is_connected(const struct net *net, uint32_t index) {
+    return index < NET_MEMBERS_MAX && net->subscriber[index].used &&
+           link_nng_pipe_id(net->subscriber[index].link) != LINK_NO_PIPE;
 }
 
 int64_t net_certificates_expiry(const struct net *net) {
-    return net != NULL ? net->certificates_end : 0;
+    return net != NULL ? net->certificates_expiry : 0;
 }
 
 uint16_t net_listen_port(const struct net *net) {

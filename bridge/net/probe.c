@@ -1,8 +1,14 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Diagnose why a member cannot be reached (probe.h). A thread goes through the steps of a
- * connection by hand, which are DNS, TCP, the TLS handshake and nng's greeting, and reports the
- * first one that fails.
+ * Diagnose why a member cannot be reached (probe.h), which nng does not report. A thread goes
+ * through the steps of a connection by hand, and keeps the first failure as a sentence for the
+ * operator:
+ * 1. resolve the host of the member's URL;
+ * 2. connect by TCP;
+ * 3. with tls+tcp://, complete the TLS handshake;
+ * 4. exchange the *greetings*, the headers with which both sides of nng's protocol begin.
+ *
+ * A probe for a member without a name only does the first step, and returns the addresses.
  */
 #include "bridge/net/probe.h"
 
@@ -20,17 +26,22 @@
 #include "bridge/net/publisher_conn.h"
 #include "conf/cluster/member_url.h"
 
-/* The thread and the owner both use a probe. The one that ends last frees it. */
-enum { RUNS, FINISHED, ABANDONED };
+/* The thread and the owner both use a probe. Each of them exchanges the state when it is done, and
+ * the one that finds the other's value there frees the probe. */
+enum probe_state {
+    RUNNING,
+    FINISHED,  /* set by the thread */
+    ABANDONED, /* set by the owner */
+};
 
 struct net_probe {
-    atomic_int state;
+    atomic_int state;          /* an enum probe_state */
     struct conf_member member; /* the member to reach; without a name: only find its addresses */
     mbedtls_net_context socket;
     struct tls_context *tls; /* NULL: no TLS */
     mbedtls_ssl_context session;
-    char name[REFUSAL_NAME_MAX + 1]; /* the first name in its certificate */
-    struct net_probe_result result;  /* the owner reads it when the state is FINISHED */
+    char certified_name[REFUSAL_NAME_MAX + 1]; /* the first name in its certificate */
+    struct net_probe_result result;            /* the owner reads it when the state is FINISHED */
 };
 
 static void destroy_probe(struct net_probe *probe) {
@@ -75,9 +86,9 @@ static bool fail_with_socket_error(struct net_probe *probe, int error) {
     }
 }
 
-/* Note why bytes could not be transferred.
+/* Note why the handshake, a send or a receive has failed. Plain TCP also goes through mbedTLS.
  * @param code  0 at the end of the connection, otherwise the error of mbedTLS */
-static bool fail_with_tls_io_error(struct net_probe *probe, int code) {
+static bool fail_with_mbedtls_error(struct net_probe *probe, int code) {
     struct net_probe_result *result = &probe->result;
 
     if (code == MBEDTLS_ERR_NET_RECV_FAILED || code == MBEDTLS_ERR_NET_SEND_FAILED) {
@@ -91,18 +102,19 @@ static bool fail_with_tls_io_error(struct net_probe *probe, int code) {
         return fail_with_socket_error(probe, ECONNRESET);
     }
 
-    result->why = tls_handshake_failure_reason(&probe->session, code);
-    if (result->why == REFUSAL_LEFT) {
-        result->why = REFUSAL_REFUSES_US;
+    result->refusal = tls_handshake_failure_reason(&probe->session, code);
+    /* If the member has ended the session, report that it has refused this node. */
+    if (result->refusal == REFUSAL_LEFT) {
+        result->refusal = REFUSAL_REFUSES_US;
     }
 
-    if (result->why == REFUSAL_WRONG_NAME) {
+    if (result->refusal == REFUSAL_WRONG_NAME) {
         (void)snprintf(result->reason, sizeof result->reason,
-                       "TLS refused: its certificate names \"%s\", and must name %s", probe->name,
-                       probe->member.name);
+                       "TLS refused: its certificate names \"%s\", and must name %s",
+                       probe->certified_name, probe->member.name);
     } else {
         (void)snprintf(result->reason, sizeof result->reason, "TLS refused: %s",
-                       refusal_reason(result->why));
+                       refusal_reason(result->refusal));
     }
     return false;
 }
@@ -112,6 +124,8 @@ static bool set_timeouts(int fd, const struct timeval *timeout) {
            setsockopt(fd, SOL_SOCKET, SO_RCVTIMEO, timeout, sizeof *timeout) == 0;
 }
 
+/* This and the next two functions are the steps of a connection. Each returns false after it has
+ * noted the reason for its failure. */
 static bool dial_tcp(struct net_probe *probe, const struct addrinfo *address) {
     const struct timeval timeout = {.tv_sec = NET_PROBE_TIMEOUT_MS / 1000};
     const int fd = socket(address->ai_family, SOCK_STREAM | SOCK_CLOEXEC, 0);
@@ -137,7 +151,7 @@ static bool tls_handshake(struct net_probe *probe) {
 
     const int code = mbedtls_ssl_handshake(&probe->session);
     if (code != 0) {
-        return fail_with_tls_io_error(probe, code);
+        return fail_with_mbedtls_error(probe, code);
     }
     return true;
 }
@@ -152,13 +166,13 @@ static bool exchange_greetings(struct net_probe *probe) {
                          ? mbedtls_ssl_write(&probe->session, connection_subscriber, sizeof header)
                          : mbedtls_net_send(&probe->socket, connection_subscriber, sizeof header);
     if (sent <= 0) {
-        return fail_with_tls_io_error(probe, sent);
+        return fail_with_mbedtls_error(probe, sent);
     }
 
     const int received = uses_tls ? mbedtls_ssl_read(&probe->session, header, sizeof header)
                                   : mbedtls_net_recv(&probe->socket, header, sizeof header);
     if (received <= 0) {
-        return fail_with_tls_io_error(probe, received);
+        return fail_with_mbedtls_error(probe, received);
     }
 
     if (received != sizeof header || memcmp(header, connection_publisher, sizeof header) != 0) {
@@ -186,39 +200,44 @@ static struct addrinfo *resolve_member_address(const struct net_probe *probe, in
 /* The name has no address that nng can dial. Either it is unknown, or AI_ADDRCONFIG hides its
  * addresses because this host has none of their family. */
 static void fail_with_dns_error(struct net_probe *probe) {
-    struct addrinfo *hidden = resolve_member_address(probe, AF_UNSPEC, 0);
+    struct addrinfo *hidden = resolve_member_address(probe, AF_UNSPEC, /* flags = */ 0);
     if (hidden == NULL) {
         (void)fail_probe(probe, "the host in its URL is not known: check the name and the DNS");
         return;
     }
 
-    const bool is_ipv4 = hidden->ai_family == AF_INET;
+    const int missing_version = hidden->ai_family == AF_INET ? 4 : 6;
+    const int other_version = hidden->ai_family == AF_INET ? 6 : 4;
     (void)snprintf(probe->result.reason, sizeof probe->result.reason,
                    "this host has no IPv%d address apart from loopback, so it dials none: use an "
                    "IPv%d address in the URL",
-                   is_ipv4 ? 4 : 6, is_ipv4 ? 6 : 4);
+                   missing_version, other_version);
     freeaddrinfo(hidden);
 }
 
-/* Try each address that nng can dial, until one is reached, or its certificate or ours is refused.
- * nng takes the first one for the family of its URL, with AI_ADDRCONFIG. Resolve in just that way,
- * because a host with only loopback addresses finds 127.0.0.1 with AF_UNSPEC, but not with AF_INET.
- */
+/* Try each address that nng can dial, until one is reached, or a certificate is refused.
+ *
+ * nng dials only the first address that getaddrinfo() returns with AI_ADDRCONFIG, for the family
+ * that the URL names: any (tcp://), IPv4 (tcp4://) or IPv6 (tcp6://). So there are up to three
+ * lookups, made in just that way. The first is not redundant: a host with only loopback addresses
+ * finds 127.0.0.1 with AF_UNSPEC, but not with AF_INET. */
 static void try_addresses(struct net_probe *probe) {
     static const int family[] = {AF_UNSPEC, AF_INET, AF_INET6};
     struct net_probe_result *result = &probe->result;
     int default_family = AF_UNSPEC; /* the family of the address that AF_UNSPEC has found */
 
     for (size_t i = 0; i < ARRAY_SIZE(family); i++) {
-        if (result->reached || result->why != REFUSALS) {
+        if (result->reached || result->refusal != REFUSAL_NONE) {
             return;
         }
-        if (i != 0 && family[i] == default_family) {
-            continue;
+
+        const bool is_any_family = i == 0;
+        if (!is_any_family && family[i] == default_family) {
+            continue; /* the first round has tried that address */
         }
 
         struct addrinfo *address = resolve_member_address(probe, family[i], AI_ADDRCONFIG);
-        if (address == NULL && i == 0) {
+        if (address == NULL && is_any_family) {
             fail_with_dns_error(probe);
             return;
         }
@@ -226,7 +245,7 @@ static void try_addresses(struct net_probe *probe) {
             continue;
         }
 
-        if (i == 0) {
+        if (is_any_family) {
             default_family = address->ai_family;
         }
         result->reached =
@@ -239,8 +258,9 @@ static void try_addresses(struct net_probe *probe) {
 static void *run_probe_thread(void *arg) {
     struct net_probe *probe = arg;
 
-    if (probe->member.name[0] == '\0') {
-        probe->result.addresses = resolve_member_address(probe, AF_UNSPEC, 0);
+    const bool is_dns_lookup = probe->member.name[0] == '\0';
+    if (is_dns_lookup) {
+        probe->result.addresses = resolve_member_address(probe, AF_UNSPEC, /* flags = */ 0);
     } else {
         try_addresses(probe);
         /* Close the socket now, because an owner that has connected does not fetch the result. */
@@ -254,15 +274,16 @@ static void *run_probe_thread(void *arg) {
 }
 
 static bool set_up_tls(struct net_probe *probe, const struct net_tls_files *files) {
-    char error[512];
+    char ignored_error[512];
 
-    probe->tls = tls_context_open(files, false, NULL, error, sizeof error);
+    probe->tls = tls_context_open(files, /* server = */ false, /* self = */ NULL, ignored_error,
+                                  sizeof ignored_error);
     if (probe->tls == NULL) {
         return false;
     }
 
     mbedtls_ssl_set_bio(&probe->session, &probe->socket, mbedtls_net_send, mbedtls_net_recv, NULL);
-    tls_capture_peer_name(&probe->session, probe->name);
+    tls_capture_peer_name(&probe->session, probe->certified_name);
     return mbedtls_ssl_setup(&probe->session, &probe->tls->config) == 0 &&
            mbedtls_ssl_set_hostname(&probe->session, probe->member.name) == 0;
 }
@@ -275,7 +296,7 @@ struct net_probe *net_probe_start(const struct conf_member *member,
         return NULL;
     }
 
-    probe->result.why = REFUSALS;
+    probe->result.refusal = REFUSAL_NONE;
     probe->member = *member;
     mbedtls_net_init(&probe->socket);
     mbedtls_ssl_init(&probe->session);
@@ -298,7 +319,7 @@ struct net_probe *net_probe_start_dns_lookup(const char *url) {
     struct conf_member unnamed = {0};
 
     (void)snprintf(unnamed.url, sizeof unnamed.url, "%s", url);
-    return net_probe_start(&unnamed, NULL);
+    return net_probe_start(&unnamed, /* files = */ NULL);
 }
 
 const struct net_probe_result *net_probe_get_result(const struct net_probe *probe) {

@@ -1,7 +1,13 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Non-blocking I/O on one accepted connection: the TLS handshake, the subscriber's greeting, and a
- * bounded queue of outgoing messages.
+ * Non-blocking I/O on one connection that the publisher has accepted (publisher_conn.h).
+ *
+ * The connection speaks nng's Scalability Protocols over TCP, inside TLS if that is configured. The
+ * subscriber sends a *greeting* of 8 bytes that names its protocol, and nothing after it. The
+ * publisher answers with its own greeting, and then sends messages, each preceded by its length.
+ *
+ * Each function does as much as the socket allows now, and continues at its next call. After an
+ * error it only sets conn->ended; publisher.c closes the connection.
  */
 #include "bridge/net/publisher_conn.h"
 
@@ -13,13 +19,19 @@
 #include <unistd.h>
 
 enum {
-    TLS_HANDSHAKE = 22, /* the first byte of every TLS session */
-    READS_MAX = 16,     /* the most reads that discard input before a connection is closed */
+    TLS_HANDSHAKE = 22,     /* the first byte of every TLS session */
+    DISCARD_BYTES = 4096,   /* of each read that discards input */
+    DISCARD_READS_MAX = 16, /* the most of these reads before a connection is closed */
 };
 
-/* The header of the Scalability Protocols over TCP. Its sixth byte names the sender's protocol. */
-const uint8_t connection_subscriber[CONNECTION_HEADER] = {0, 'S', 'P', 0, 0, 33, 0, 0};
-const uint8_t connection_publisher[CONNECTION_HEADER] = {0, 'S', 'P', 0, 0, 32, 0, 0};
+/* The numbers of nng's protocols. */
+enum { PROTOCOL_PUBLISHER = 32, PROTOCOL_SUBSCRIBER = 33 };
+
+/* A greeting is "\0SP\0", the sender's protocol in two bytes (big-endian), and two zeros. */
+const uint8_t connection_subscriber[CONNECTION_HEADER] = {0, 'S', 'P', 0, 0, PROTOCOL_SUBSCRIBER,
+                                                          0, 0};
+const uint8_t connection_publisher[CONNECTION_HEADER] = {0, 'S', 'P', 0, 0, PROTOCOL_PUBLISHER,
+                                                         0, 0};
 
 /* ---- messages that connections share ---- */
 
@@ -52,7 +64,7 @@ void message_unref(struct message *message) {
 /* ---- opening and closing ---- */
 
 struct connection *connection_open(int fd, const char *address, struct tls_context *tls,
-                                   uint64_t now) {
+                                   uint64_t now_ms) {
     struct connection *conn = calloc(1, sizeof *conn);
     if (conn == NULL) {
         close(fd);
@@ -60,9 +72,9 @@ struct connection *connection_open(int fd, const char *address, struct tls_conte
     }
 
     conn->socket.fd = fd;
-    conn->since_ms = now;
+    conn->since_ms = now_ms;
     conn->member = CONNECTION_NO_MEMBER;
-    conn->refusal = REFUSALS;
+    conn->refusal = REFUSAL_NONE;
     (void)snprintf(conn->address, sizeof conn->address, "%s", address);
     conn->tls = tls != NULL ? tls_context_add_reference(tls) : NULL;
     return conn;
@@ -71,10 +83,10 @@ struct connection *connection_open(int fd, const char *address, struct tls_conte
 /* Read what is there, because close() with unread bytes makes the kernel discard what was sent
  * last, for example the TLS alert that says why we refuse. */
 static void discard_unread_input(const struct connection *conn) {
-    char bytes[4096];
+    char bytes[DISCARD_BYTES];
 
     (void)shutdown(conn->socket.fd, SHUT_WR);
-    for (unsigned i = 0; i < READS_MAX; i++) {
+    for (unsigned i = 0; i < DISCARD_READS_MAX; i++) {
         if (recv(conn->socket.fd, bytes, sizeof bytes, 0) <= 0) {
             break;
         }
@@ -90,7 +102,9 @@ void connection_close(struct connection *conn) {
     close(conn->socket.fd);
 
     while (conn->queued > 0) {
-        message_unref(conn->queue[conn->first++ % CONNECTION_QUEUE]);
+        const unsigned oldest = conn->first % CONNECTION_QUEUE;
+        conn->first++;
+        message_unref(conn->queue[oldest]);
         conn->queued--;
     }
     free(conn);
@@ -121,8 +135,8 @@ static int send_bytes(struct connection *conn, const uint8_t *bytes, size_t size
     return mbedtls_net_send(&conn->socket, bytes, size);
 }
 
-/* Return true if `code` only means that mbedTLS waits for the socket. */
-static bool tls_would_block(int code) {
+/* Return true if `code` only means that the socket is not ready. Plain TCP has the same codes. */
+static bool would_block(int code) {
     return code == MBEDTLS_ERR_SSL_WANT_READ || code == MBEDTLS_ERR_SSL_WANT_WRITE;
 }
 
@@ -131,8 +145,8 @@ static bool tls_would_block(int code) {
 /* Begin a session when the first byte is there and looks like TLS. Not earlier, because a session
  * takes 40 kB. */
 static void begin_tls_session(struct connection *conn) {
-    unsigned char first;
-    ssize_t received = recv(conn->socket.fd, &first, 1, MSG_PEEK);
+    unsigned char first_byte;
+    ssize_t received = recv(conn->socket.fd, &first_byte, 1, MSG_PEEK);
 
     if (received < 0 && (errno == EAGAIN || errno == EINTR)) {
         return;
@@ -141,7 +155,7 @@ static void begin_tls_session(struct connection *conn) {
         connection_refuse(conn, REFUSAL_LEFT);
         return;
     }
-    if (first != TLS_HANDSHAKE) {
+    if (first_byte != TLS_HANDSHAKE) {
         connection_refuse(conn, REFUSAL_PLAIN);
         return;
     }
@@ -153,7 +167,7 @@ static void begin_tls_session(struct connection *conn) {
         return;
     }
     mbedtls_ssl_set_bio(&conn->session, &conn->socket, mbedtls_net_send, mbedtls_net_recv, NULL);
-    tls_capture_peer_name(&conn->session, conn->name);
+    tls_capture_peer_name(&conn->session, conn->certified_name);
 }
 
 bool connection_handshake(struct connection *conn) {
@@ -165,7 +179,7 @@ bool connection_handshake(struct connection *conn) {
     }
 
     int code = mbedtls_ssl_handshake(&conn->session);
-    if (code != 0 && !tls_would_block(code)) {
+    if (code != 0 && !would_block(code)) {
         connection_refuse(conn, tls_handshake_failure_reason(&conn->session, code));
     }
     return code == 0;
@@ -176,7 +190,7 @@ bool connection_read_greeting(struct connection *conn) {
         const size_t missing = sizeof conn->greeting - conn->greeting_size;
         const int received = receive_bytes(conn, conn->greeting + conn->greeting_size, missing);
         if (received <= 0) {
-            if (!tls_would_block(received)) {
+            if (!would_block(received)) {
                 connection_refuse(conn, REFUSAL_LEFT);
             }
             return false;
@@ -204,7 +218,9 @@ void connection_enqueue_message(struct connection *conn, struct message *message
     }
 
     message->users++;
-    conn->queue[(conn->first + conn->queued++) % CONNECTION_QUEUE] = message;
+    const unsigned last = (conn->first + conn->queued) % CONNECTION_QUEUE;
+    conn->queued++;
+    conn->queue[last] = message;
 }
 
 /* Send from the first message. mbedTLS requires the same bytes again if it could not send them.
@@ -232,7 +248,7 @@ void connection_send(struct connection *conn) {
     while (conn->queued > 0 && sent > 0) {
         sent = send_first_queued_message(conn);
     }
-    conn->ended = sent <= 0 && !tls_would_block(sent);
+    conn->ended = sent <= 0 && !would_block(sent);
 }
 
 void connection_check_for_disconnect(struct connection *conn) {
@@ -241,7 +257,7 @@ void connection_check_for_disconnect(struct connection *conn) {
 
     if (received > 0) {
         connection_refuse(conn, REFUSAL_NOT_A_BRIDGE);
-    } else if (!tls_would_block(received)) {
+    } else if (!would_block(received)) {
         conn->ended = true;
     }
 }

@@ -17,15 +17,14 @@
 
 enum {
     CONNECTION_HEADER = 8, /**< bytes of a greeting, and of the length before each message */
-    CONNECTION_QUEUE = 64, /**< messages kept for a slow connection, then the second is dropped,
-                                because the first one may be half sent */
+    CONNECTION_QUEUE = 64, /**< messages kept for a slow connection */
     CONNECTION_NO_MEMBER = -1,
 };
 
 /** A reference-counted message, which all connections share. */
 struct message {
-    size_t users;
-    size_t size;
+    size_t users; /**< the references to it */
+    size_t size;  /**< of `bytes`, which begin with the head */
     uint8_t bytes[];
 };
 
@@ -45,43 +44,45 @@ struct connection {
     char address[INET6_ADDRSTRLEN]; /**< the address of the other side */
 
     struct tls_context *tls; /**< NULL: plain TCP */
-    bool has_session;
+    bool has_session;        /**< `session` is initialised */
     mbedtls_ssl_context session;
-    char name[REFUSAL_NAME_MAX + 1]; /**< the first name in its certificate */
-    int member; /**< set by the publisher: the member that its certificate names */
-    /** Set by the publisher: its name, if that may join by itself. */
-    char visitor[SLOTSHARE_BINDING_MAX + 1];
+    char certified_name[REFUSAL_NAME_MAX + 1]; /**< the first name in its certificate */
+    /** Set by the publisher: the index of the member that its certificate names, or
+     * CONNECTION_NO_MEMBER. */
+    int member;
+    /** Set by the publisher: a name in its certificate that may join by itself; "": none. */
+    char joining_name[SLOTSHARE_BINDING_MAX + 1];
 
     uint8_t greeting[CONNECTION_HEADER];
     size_t greeting_size; /**< bytes of its greeting that were received so far */
     bool admitted;        /**< set by the publisher: it receives published messages */
     bool ended;           /**< the publisher has to close it */
-    enum refusal refusal; /**< why it was ended; REFUSALS: it was not refused */
+    enum refusal refusal; /**< why it was ended; REFUSAL_NONE: it was not refused */
 
     struct message *queue[CONNECTION_QUEUE]; /**< the messages to send, as a ring */
-    unsigned first, queued;
+    unsigned first;                          /**< the index of the oldest message in `queue` */
+    unsigned queued;                         /**< the number of messages */
     size_t first_sent; /**< bytes of the first queued message that were sent already */
 };
 
-/** Take over fd, which must not block, and share `tls`. @return NULL: out of memory, and fd is
- * closed
- */
+/** Take over fd, which must not block, and share `tls`.
+ * @return NULL: out of memory, and fd is closed */
 struct connection *connection_open(int fd, const char *address, struct tls_context *tls,
-                                   uint64_t now);
-void connection_close(struct connection *connection);
+                                   uint64_t now_ms);
+void connection_close(struct connection *conn);
 
 /** End a connection for a reason that is counted and logged. */
-void connection_refuse(struct connection *connection, enum refusal why);
+void connection_refuse(struct connection *conn, enum refusal why);
 
 /** Continue the TLS handshake. @return true: complete, and the certificate is signed by our CA */
-bool connection_handshake(struct connection *connection);
+bool connection_handshake(struct connection *conn);
 /** Receive the greeting of nng's subscribers as far as it is there. @return true: complete */
-bool connection_read_greeting(struct connection *connection);
+bool connection_read_greeting(struct connection *conn);
 
 /** Add a message to the queue. If that is full, drop the oldest message after the first. */
-void connection_enqueue_message(struct connection *connection, struct message *message);
-/** Send as much of the queue as the socket takes now. */
-void connection_send(struct connection *connection);
+void connection_enqueue_message(struct connection *conn, struct message *message);
+/** Send as much of the queue as the socket takes now. Set `ended` to whether sending has failed. */
+void connection_send(struct connection *conn);
 /** Check that a subscriber sends nothing after its greeting, and notice when it has disconnected.
  */
-void connection_check_for_disconnect(struct connection *connection);
+void connection_check_for_disconnect(struct connection *conn);

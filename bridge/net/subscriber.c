@@ -2,7 +2,13 @@
 /*
  * The connecting side of the network. This node subscribes to each other member with an nng socket
  * of its own (link.h). This file adds and removes those links, replaces silent connections, and
- * logs why a member cannot be reached.
+ * logs why a member cannot be reached. nng calls a connection a *pipe*.
+ *
+ * An entry of net->subscriber is in one of three states:
+ * - free;
+ * - `used`: its link dials the member. While there is no connection, a *probe* (probe.h) looks for
+ *   the reason now and then;
+ * - `leaving`: the member was removed. Its messages are discarded until its connection has ended.
  *
  * Close a connection only when nothing arrives on it. nng 1.5.2 loses a receive if
  * nng_pipe_close(), or nng_dialer_close() with a connection, meets a message that is just arriving:
@@ -23,7 +29,7 @@
 enum {
     PROBE_FIRST_MS = 2000,  /* time without a connection before the first probe */
     PROBE_EVERY_MS = 15000, /* time between further probes */
-    LOST_MAX = 3,           /* failures of nng in a row after which only a new process helps */
+    NNG_FAILURES_MAX = 3,   /* failures of nng in a row after which only a new process helps */
     PAUSE_MS = 1000, /* a longer time between calls of net_maintain_connections() means that this
                         process was stopped */
     SAME_REASON_MS = 300000, /* minimum interval of log lines with the same reason */
@@ -32,7 +38,7 @@ enum {
 /* ---- one subscription ---- */
 
 void subscriber_stop_dialing(struct subscriber *subscriber) {
-    subscriber->outdated = true;
+    subscriber->stopped_dialing = true;
     link_stop_dialing(subscriber->link);
 }
 
@@ -58,40 +64,43 @@ static int dial_member(struct net *net, struct subscriber *subscriber, char *err
     const char *scheme_end = strstr(member->url, "://");
     const int scheme_length = (int)(scheme_end - member->url);
     const char *suffix = scheme_suffix_of_family(subscriber->family);
-    char url[CONF_URL_MAX + 2];
+    char url[CONF_URL_MAX + 2]; /* with the suffix and the NUL */
     nng_tls_config *tls = NULL;
 
     (void)snprintf(url, sizeof url, "%.*s%s%s", scheme_length, member->url, suffix, scheme_end);
 
-    int rc = 0;
+    int nng_error = 0;
     if (value_url_uses_tls(url)) {
-        rc = net_tls_config(&tls, &net->files, member->name);
+        nng_error = net_tls_config(&tls, &net->files, member->name);
     }
-    if (rc == 0) {
-        rc = link_dial(subscriber->link, url, tls);
+    if (nng_error == 0) {
+        nng_error = link_dial(subscriber->link, url, tls);
     }
-    if (rc != 0) {
+    if (nng_error != 0) {
         return text_format_error(error, error_size, "cannot connect to member %s at %s: %s",
-                                 member->name, member->url, nng_strerror(rc));
+                                 member->name, member->url, nng_strerror(nng_error));
     }
 
-    subscriber->outdated = false;
+    subscriber->stopped_dialing = false;
     return 0;
 }
 
+/* Fill a free entry, and begin to dial.
+ * @return 0; -1: error says why, and the caller must remove the member */
 static int open_subscriber(struct net *net, struct subscriber *subscriber,
                            const struct conf_member *member, char *error, size_t error_size) {
     *subscriber =
         (struct subscriber){.used = true, .member = *member, .fd = -1, .family = AF_UNSPEC};
     publisher_allow_member(net, member->name);
 
-    int rc = link_open(&subscriber->link, net->event_fd);
-    if (rc == 0) {
-        rc = nng_socket_get_int(link_socket(subscriber->link), NNG_OPT_RECVFD, &subscriber->fd);
+    int nng_error = link_open(&subscriber->link, net->event_fd);
+    if (nng_error == 0) {
+        nng_error =
+            nng_socket_get_int(link_socket(subscriber->link), NNG_OPT_RECVFD, &subscriber->fd);
     }
-    if (rc != 0) {
+    if (nng_error != 0) {
         return text_format_error(error, error_size, "cannot connect to member %s: %s", member->name,
-                                 nng_strerror(rc));
+                                 nng_strerror(nng_error));
     }
     return dial_member(net, subscriber, error, error_size);
 }
@@ -142,7 +151,9 @@ static uint32_t find_free_subscriber(const struct net *net) {
 
 int net_add_member(struct net *net, const struct conf_member *member, uint32_t *index, char *error,
                    size_t error_size) {
-    const char *const path[TLS_FILES] = {net->conf->certificate, net->conf->key, net->conf->ca};
+    const char *const path[TLS_FILES] = {[TLS_CERTIFICATE] = net->conf->certificate,
+                                         [TLS_KEY] = net->conf->key,
+                                         [TLS_CA] = net->conf->ca};
 
     if (reuse_subscriber_entry(net, member, index)) {
         return 0;
@@ -164,12 +175,12 @@ int net_add_member(struct net *net, const struct conf_member *member, uint32_t *
         return -1;
     }
 
-    const int rc = open_subscriber(net, &net->subscriber[i], member, error, error_size);
-    if (rc != 0) {
+    const int result = open_subscriber(net, &net->subscriber[i], member, error, error_size);
+    if (result != 0) {
         net_remove_member(net, i);
     }
     *index = i;
-    return rc;
+    return result;
 }
 
 void net_remove_member(struct net *net, uint32_t index) {
@@ -197,16 +208,16 @@ static void log_member_event(const struct net *net, enum log_level level, const 
               subscriber->member.url, "reason", reason, NULL);
 }
 
-/* Log that a connection was opened or closed. */
-static void log_connection_change(struct net *net, struct subscriber *subscriber, uint32_t pipe,
-                                  uint64_t now) {
-    subscriber->known_pipe = pipe;
-    subscriber->since_ms = now;
-    subscriber->next_probe_ms = now + PROBE_FIRST_MS;
-    subscriber->lost = 0;
+/* A connection was opened or has ended. Log that, and reset the timers and the failures. */
+static void note_connection_change(struct net *net, struct subscriber *subscriber, uint32_t pipe,
+                                   uint64_t now_ms) {
+    subscriber->logged_pipe = pipe;
+    subscriber->since_ms = now_ms;
+    subscriber->next_probe_ms = now_ms + PROBE_FIRST_MS;
+    subscriber->nng_failures = 0;
     subscriber->reason[0] = '\0';
 
-    if (pipe != 0) {
+    if (pipe != LINK_NO_PIPE) {
         log_member_event(net, LOG_LEVEL_INFO, "member_connected", subscriber, NULL);
     } else {
         log_member_event(net, LOG_LEVEL_WARNING, "member_disconnected", subscriber, NULL);
@@ -215,40 +226,43 @@ static void log_connection_change(struct net *net, struct subscriber *subscriber
 
 /* Close a connection without messages, because a socket that only receives does not notice when the
  * other host is lost. @return true: closed now. */
-static bool close_if_silent(struct subscriber *subscriber, uint32_t pipe, uint64_t now) {
+static bool close_if_silent(struct subscriber *subscriber, uint32_t pipe, uint64_t now_ms) {
     const uint64_t silent_since = MAX(subscriber->received_ms, subscriber->since_ms);
     struct pollfd unread = {.fd = subscriber->fd, .events = POLLIN};
 
-    if (now < silent_since + NET_SILENT_MS || poll(&unread, 1, 0) != 0) {
+    if (now_ms < silent_since + NET_SILENT_MS) {
         return false;
     }
+    if (poll(&unread, 1, /* timeout = */ 0) != 0) {
+        return false; /* messages have arrived, and were only not fetched yet */
+    }
 
-    subscriber->since_ms = now;
-    if (subscriber->closed == pipe) {
+    subscriber->since_ms = now_ms;
+    if (subscriber->closed_pipe == pipe) {
         /* This connection was closed before and did not end, so nng has lost a receive. */
-        subscriber->lost = LOST_MAX;
+        subscriber->nng_failures = NNG_FAILURES_MAX;
         return false;
     }
 
-    subscriber->closed = pipe;
+    subscriber->closed_pipe = pipe;
     (void)nng_pipe_close((nng_pipe){.id = pipe});
     return true;
 }
 
-/* Discard messages of a removed member, until its connection ends. */
-static void discard_removed_member_messages(struct net *net, uint32_t i, uint32_t pipe,
-                                            uint64_t now) {
-    struct subscriber *subscriber = &net->subscriber[i];
+/* Discard the messages of a removed member, and free its entry when its connection has ended. */
+static void maintain_leaving_subscriber(struct net *net, uint32_t index, uint32_t pipe,
+                                        uint64_t now_ms) {
+    struct subscriber *subscriber = &net->subscriber[index];
     struct net_message ignored;
 
     for (unsigned n = 0; n < NET_RECEIVE_QUEUE; n++) {
-        if (!net_receive(net, i, now, &ignored)) {
+        if (!net_receive(net, index, now_ms, &ignored)) {
             break;
         }
     }
 
-    if (pipe != 0) {
-        (void)close_if_silent(subscriber, pipe, now);
+    if (pipe != LINK_NO_PIPE) {
+        (void)close_if_silent(subscriber, pipe, now_ms);
     } else {
         subscriber_close(subscriber);
     }
@@ -256,19 +270,19 @@ static void discard_removed_member_messages(struct net *net, uint32_t i, uint32_
 
 /* After a pause of this process (stopped, suspended, a slow disk), restart the time-outs of all
  * members, because their messages were not received meanwhile. */
-static void reset_timeouts_after_pause(struct net *net, uint64_t now) {
-    const bool paused = net->maintained_ms != 0 && now > net->maintained_ms + PAUSE_MS;
+static void reset_timeouts_after_pause(struct net *net, uint64_t now_ms) {
+    const bool paused = net->maintained_ms != 0 && now_ms > net->maintained_ms + PAUSE_MS;
 
-    net->maintained_ms = now;
+    net->maintained_ms = now_ms;
     if (!paused) {
         return;
     }
 
     for (uint32_t i = 0; i < NET_MEMBERS_MAX; i++) {
         struct subscriber *subscriber = &net->subscriber[i];
-        subscriber->since_ms = now;
-        if (subscriber->next_probe_ms < now + PROBE_FIRST_MS) {
-            subscriber->next_probe_ms = now + PROBE_FIRST_MS;
+        subscriber->since_ms = now_ms;
+        if (subscriber->next_probe_ms < now_ms + PROBE_FIRST_MS) {
+            subscriber->next_probe_ms = now_ms + PROBE_FIRST_MS;
         }
     }
 }
@@ -282,34 +296,35 @@ static void renew_dialer(struct net *net, struct subscriber *subscriber) {
     }
 }
 
-/* Log why a member cannot be reached, at once if the reason is new, and otherwise only now and
- * then. */
-static void log_unreachable_reason(struct net *net, struct subscriber *subscriber,
-                                   const struct net_probe_result *result, uint64_t now) {
-    if (result->why != REFUSALS) {
-        net->refusals.count[result->why]++;
+/* Count the refusal, if a probe has met one. Log why the member cannot be reached: at once if the
+ * reason is new, and otherwise every SAME_REASON_MS. */
+static void report_unreachable_member(struct net *net, struct subscriber *subscriber,
+                                      const struct net_probe_result *result, uint64_t now_ms) {
+    if (result->refusal != REFUSAL_NONE) {
+        net->refusals.count[result->refusal]++;
     }
 
-    if (strcmp(result->reason, subscriber->reason) != 0 || now >= subscriber->next_log_ms) {
+    if (strcmp(result->reason, subscriber->reason) != 0 || now_ms >= subscriber->next_log_ms) {
         memcpy(subscriber->reason, result->reason, sizeof subscriber->reason);
-        subscriber->next_log_ms = now + SAME_REASON_MS;
+        subscriber->next_log_ms = now_ms + SAME_REASON_MS;
         log_member_event(net, LOG_LEVEL_WARNING, "member_unreachable", subscriber, result->reason);
     }
 }
 
-/* Use what a probe has found. */
+/* Dial again if the probe has reached the member, or else report why not. Then free it. */
 static void apply_reachability_probe(struct net *net, struct subscriber *subscriber,
-                                     const struct net_probe_result *result, uint64_t now) {
-    subscriber->next_probe_ms = now + PROBE_EVERY_MS;
+                                     const struct net_probe_result *result, uint64_t now_ms) {
+    subscriber->next_probe_ms = now_ms + PROBE_EVERY_MS;
 
     /* If the probe gets through although nng has no connection, nng has failed. */
-    subscriber->lost = result->reached ? subscriber->lost + 1 : 0;
+    subscriber->nng_failures = result->reached ? subscriber->nng_failures + 1 : 0;
+
     if (result->reached) {
         /* The present attempt may have another address, or wait for minutes for an answer. */
         subscriber->family = result->family;
         renew_dialer(net, subscriber);
     } else {
-        log_unreachable_reason(net, subscriber, result, now);
+        report_unreachable_member(net, subscriber, result, now_ms);
     }
 
     net_probe_free(subscriber->probe);
@@ -317,42 +332,46 @@ static void apply_reachability_probe(struct net *net, struct subscriber *subscri
 }
 
 /* Probe a disconnected member regularly, to find the reason. */
-static void probe_member(struct net *net, struct subscriber *subscriber, uint64_t now) {
+static void probe_member(struct net *net, struct subscriber *subscriber, uint64_t now_ms) {
     const struct net_probe_result *result = net_probe_get_result(subscriber->probe);
 
     if (subscriber->next_probe_ms == 0) {
-        subscriber->next_probe_ms = now + PROBE_FIRST_MS;
+        subscriber->next_probe_ms = now_ms + PROBE_FIRST_MS;
     }
     if (result != NULL) {
-        apply_reachability_probe(net, subscriber, result, now);
+        apply_reachability_probe(net, subscriber, result, now_ms);
     }
-    if (subscriber->probe == NULL && now >= subscriber->next_probe_ms) {
+    if (subscriber->probe == NULL && now_ms >= subscriber->next_probe_ms) {
         subscriber->probe = net_probe_start(&subscriber->member, &net->files);
-        subscriber->next_probe_ms = now + PROBE_EVERY_MS;
+        subscriber->next_probe_ms = now_ms + PROBE_EVERY_MS;
     }
 }
 
-static void maintain_subscriber(struct net *net, uint32_t i, uint64_t now) {
-    struct subscriber *subscriber = &net->subscriber[i];
+static void maintain_subscriber(struct net *net, uint32_t index, uint64_t now_ms) {
+    struct subscriber *subscriber = &net->subscriber[index];
     const uint32_t pipe = link_nng_pipe_id(subscriber->link);
 
     if (subscriber->leaving) {
-        discard_removed_member_messages(net, i, pipe, now);
+        maintain_leaving_subscriber(net, index, pipe, now_ms);
     }
     if (!subscriber->used) {
         return;
     }
 
-    if (pipe == 0 && subscriber->outdated) {
+    if (pipe == LINK_NO_PIPE && subscriber->stopped_dialing) {
         renew_dialer(net, subscriber);
     }
-    if (pipe != subscriber->known_pipe) {
-        log_connection_change(net, subscriber, pipe, now);
+    if (pipe != subscriber->logged_pipe) {
+        note_connection_change(net, subscriber, pipe, now_ms);
     }
 
-    if (pipe == 0) {
-        probe_member(net, subscriber, now);
-    } else if (close_if_silent(subscriber, pipe, now)) { /* the link dials again */
+    if (pipe == LINK_NO_PIPE) {
+        probe_member(net, subscriber, now_ms);
+        return;
+    }
+
+    const bool was_closed = close_if_silent(subscriber, pipe, now_ms); /* the link dials again */
+    if (was_closed) {
         log_member_event(net, LOG_LEVEL_WARNING, "member_silent", subscriber,
                          "nothing received on an open connection: reconnecting");
     }
@@ -375,7 +394,7 @@ void net_maintain_connections(struct net *net, uint64_t now_ms) {
 
 bool net_needs_process_restart(const struct net *net) {
     for (uint32_t i = 0; i < NET_MEMBERS_MAX; i++) {
-        if (net->subscriber[i].lost >= LOST_MAX) {
+        if (net->subscriber[i].nng_failures >= NNG_FAILURES_MAX) {
             return true;
         }
     }

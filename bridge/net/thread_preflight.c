@@ -1,7 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Check at the start that this process may create as many threads as nng needs, so that a low
- * ulimit or container limit gives a clear error message.
+ * Check at the start that this process may create as many threads as nng needs
+ * (net_check_threads_can_start() in net.h). If memory or threads run out while nng 1.5.2 starts, it
+ * crashes or hangs. So the same number of idle threads is started first, as a trial, and a low
+ * ulimit or container limit gives a clear error message instead.
  */
 #include "bridge/net/net.h"
 
@@ -19,36 +21,36 @@
 
 enum {
     NNG_FIXED_THREADS = 7, /* the threads that nng starts on any machine */
-    NNG_TASK_THREADS_MAX =
-        16,                /* nng also starts two per CPU up to this number, and one more per CPU */
-    BRIDGE_THREADS = 5,    /* the threads of the bridge itself */
-    TABLE_BYTES = 4 << 20, /* the least memory that the bridge needs besides */
+    /* nng also starts two threads per CPU up to this number, and one more per CPU. */
+    NNG_TASK_THREADS_MAX = 16,
+    BRIDGE_THREADS = 5,            /* the threads of the bridge itself */
+    TABLE_BYTES = 4 * 1024 * 1024, /* the least memory that the bridge needs besides stacks */
 };
 
-/* Wait until the gate opens, so that all threads of the trial exist at the same time. */
-static void *run_idle_test_thread(void *gate) {
-    (void)pthread_mutex_lock(gate);
-    (void)pthread_mutex_unlock(gate);
+/* Wait until the mutex `barrier` is unlocked, so that all threads exist at the same time. */
+static void *run_idle_test_thread(void *barrier) {
+    (void)pthread_mutex_lock(barrier);
+    (void)pthread_mutex_unlock(barrier);
     return NULL;
 }
 
 /* Run `count` threads at once, while the memory for the bridge's tables is allocated.
  * @return 0, or an errno */
 static int try_starting_threads(size_t count) {
-    pthread_mutex_t gate = PTHREAD_MUTEX_INITIALIZER;
+    pthread_mutex_t barrier = PTHREAD_MUTEX_INITIALIZER;
     pthread_t *thread = calloc(count, sizeof *thread);
     void *tables = malloc(TABLE_BYTES);
     int error = thread != NULL && tables != NULL ? 0 : ENOMEM;
     size_t started = 0;
 
-    (void)pthread_mutex_lock(&gate);
+    (void)pthread_mutex_lock(&barrier);
     while (error == 0 && started < count) {
-        error = pthread_create(&thread[started], NULL, run_idle_test_thread, &gate);
+        error = pthread_create(&thread[started], NULL, run_idle_test_thread, &barrier);
         if (error == 0) {
             started++;
         }
     }
-    (void)pthread_mutex_unlock(&gate);
+    (void)pthread_mutex_unlock(&barrier);
 
     while (started > 0) {
         started--;
@@ -75,14 +77,14 @@ int net_check_threads_can_start(char *error, size_t error_size) {
      * address space, until none is left for the next thread. */
     (void)mallopt(M_ARENA_MAX, 1);
 
-    const int code = try_starting_threads(threads);
-    if (code != 0) {
+    const int trial_error = try_starting_threads(threads);
+    if (trial_error != 0) {
         return text_format_error(
             error, error_size,
             "too little memory for %zu threads, or not so many allowed (%s). Raise the "
             "limits of this process ('ulimit -v', 'ulimit -u'), or those of its unit or "
             "container",
-            threads, strerror(code));
+            threads, strerror(trial_error));
     }
 
     /* The first call starts all threads of nng. Make it before anything else uses up the limits. */
