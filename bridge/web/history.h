@@ -23,8 +23,8 @@ struct history;
 
 /** How the history is stored across restarts of the bridge. */
 struct history_storage {
-    const char *
-        text; /**< what was stored last, not trusted; NULL: nothing. Only history_open() reads it */
+    /** What was stored last, which is not trusted; NULL: nothing. Only history_open() reads it. */
+    const char *text;
     void (*store)(void *arg, const char *text); /**< called on any thread, but on one at a time */
     void *arg;
     /** Also keep the history of senders' counters, although their names are logins. */
@@ -46,7 +46,7 @@ void history_store(struct history *history);
 /**
  * Convert the last hours to JSON: {"since": S, "counters": [{"name", "limit", "sent", "refused",
  * "longest_wait_ms", "full_s"}, ...]}, the most refused first. S is the beginning of the first
- * hour, or of the first reading if that is later, in seconds since 1970.
+ * hour, or of the first sample if that is later, in seconds since 1970.
  * @param hours    1 to HISTORY_HOURS, with the current one
  * @param counter  add "hours" to it: an array of the same by hour, the oldest first, with "at"; ""
  *                 or NULL: all counters, without that
@@ -56,7 +56,7 @@ json_t *history_json(struct history *history, unsigned hours, const char *counte
 
 /**
  * Convert the last minutes of the first counters of a snapshot to JSON: {"interval_ms": N,
- * "counters": {NAME: {"in_use": [...], "cluster_in_use": [...], "refused": [...]}}}. Readings start
+ * "counters": {NAME: {"in_use": [...], "cluster_in_use": [...], "refused": [...]}}}. Samples start
  * with the oldest; null: none. "refused" counts since the previous one.
  * @param counter  one more to convert; "": none
  * @return a new object, without counters if `history` is NULL; NULL: out of memory

@@ -1,6 +1,13 @@
 /* SPDX-License-Identifier: MIT */
-/* Keep the figures of the table of mail for the last hour, in a ring of JSON objects with one
- * object for each interval (mail_history.h). */
+/*
+ * The last hour of the table of mail, for the charts of the status page (mail_history.h). That
+ * table has a row for each limit, with *figures* such as the number of queued messages.
+ *
+ * Time is divided into numbered intervals. Each has one *point* in a ring: a JSON object that maps
+ * the name of each row to its *reading*, an array with the row's figures:
+ *
+ *     {"NAME": [QUEUED, SENT_PER_MINUTE, DEFERRED_PER_MINUTE, REJECTED_PER_MINUTE], ...}
+ */
 #include "bridge/web/mail_history.h"
 
 #include "base/macros.h"
@@ -11,7 +18,8 @@
 static const char *const figures[] = {"queued", "sent_per_minute", "deferred_per_minute",
                                       "rejected_per_minute"};
 
-/* Senders are kept together, as the row MAIL_ROW_OF_SENDERS. */
+/* Keep a row if its queue is known, unless it is that of a single sender. Senders are kept
+ * together, as the row MAIL_ROW_OF_SENDERS. */
 static bool row_is_kept_in_history(const json_t *row) {
     return json_is_integer(json_object_get(row, "queued")) &&
            !counter_is_of_sender(field_text(row, "name"));
@@ -29,8 +37,8 @@ static json_t *reading_of_row(const json_t *row) {
     return reading;
 }
 
-/* Empty the places of the intervals since the last reading, which still have those of an hour ago.
- */
+/* Empty the places of the intervals since the last point, which still have the points of an hour
+ * ago. */
 static void clear_intervals_up_to(struct mail_history *history, int64_t interval) {
     for (int64_t i = interval; i > history->last && i > interval - MAIL_HISTORY_POINTS; i--) {
         json_decref(history->point[i % MAIL_HISTORY_POINTS]);
@@ -51,7 +59,7 @@ void mail_history_add(struct mail_history *history, const json_t *table, int64_t
         }
     }
 
-    /* A later reading in the same interval replaces the earlier one. */
+    /* A later point in the same interval replaces the earlier one. */
     clear_intervals_up_to(history, interval);
     json_decref(history->point[interval % MAIL_HISTORY_POINTS]);
     history->point[interval % MAIL_HISTORY_POINTS] = point;
@@ -62,6 +70,7 @@ void mail_history_add(struct mail_history *history, const json_t *table, int64_t
 static json_t *series_json(const struct mail_history *history, const char *name, size_t figure) {
     json_t *series = json_array();
 
+    /* The oldest point follows the latest one in the ring. */
     for (int64_t i = 1; i <= MAIL_HISTORY_POINTS; i++) {
         const json_t *point = history->point[(history->last + i) % MAIL_HISTORY_POINTS];
         json_t *number = json_array_get(json_object_get(point, name), figure);
@@ -85,8 +94,8 @@ json_t *mail_history_json(const struct mail_history *history, const json_t *tabl
         }
 
         json_t *limit = json_pack("{s:s}", "name", name);
-        for (size_t k = 0; k < ARRAY_SIZE(figures); k++) {
-            (void)json_object_set_new(limit, figures[k], series_json(history, name, k));
+        for (size_t figure = 0; figure < ARRAY_SIZE(figures); figure++) {
+            (void)json_object_set_new(limit, figures[figure], series_json(history, name, figure));
         }
         (void)json_array_append_new(limits, limit);
     }
