@@ -1,6 +1,16 @@
 /* SPDX-License-Identifier: MIT */
-/* Match an SMTP reply against the operator's rules and the built-in ones. The reply is first
- * reduced to its codes and its words in lower case, and each rule is then searched for in those. */
+/*
+ * Match an SMTP reply against the operator's rules and the built-in ones. The reply is first
+ * reduced to its codes and its words in lower case, and each rule is then searched for in those.
+ *
+ * The text of a rule has the form "[CODE] [STATUS] PHRASE", for example:
+ *
+ *     4xx x.7.x too many * {connections|sessions}
+ *
+ * CODE is a reply code and STATUS an enhanced status code. In both, x stands for any number.
+ * A star between spaces is a gap, which stands for any other words of the same sentence. The gaps
+ * divide the phrase into parts, and a part of the form {a|b} matches either of its choices.
+ */
 #include "conf/backoff/classify_reply.h"
 
 #include <ctype.h>
@@ -16,9 +26,12 @@ enum {
     GAP_MAX = 96, /* bytes that " * " and the words after it can span */
     GAPS_MAX = 4, /* in a rule */
     GAP_MARK_LENGTH = sizeof " * " - 1,
-    CODE_LENGTH = 3,            /* of a reply code, such as 421 */
-    CODE_END = CODE_LENGTH + 1, /* with the space or '-' after it */
-    STATUS_MAX = 9,             /* bytes of an enhanced status code, such as 4.7.28 */
+    CODE_LENGTH = 3,                       /* of a reply code, such as 421 */
+    CODE_END = CODE_LENGTH + 1,            /* with the space or '-' after it */
+    STATUS_MAX = 9,                        /* bytes of an enhanced status code, such as 4.7.28 */
+    STATUS_PREFIX_MIN = sizeof "4.7." - 1, /* bytes before its last number */
+    STATUS_DOTS = 2,
+    ASCII_DELETE = 0x7f,
 };
 
 const char *const reply_option[] = {
@@ -30,6 +43,7 @@ const char *const reply_option[] = {
 
 /* ---- the rules ---- */
 
+/* The build makes replies.inc from replies.ini, with one REPLY() for each rule. */
 #define REPLY(meaning, text, source) {REPLY_##meaning, {(text), sizeof(text) - 1, (source)}},
 static const struct {
     enum reply_meaning meaning;
@@ -38,10 +52,10 @@ static const struct {
 #include "replies.inc"
 };
 #undef REPLY
-enum { BUILT_IN = ARRAY_SIZE(built_in) };
+enum { BUILT_IN_COUNT = ARRAY_SIZE(built_in) };
 
 enum reply_meaning reply_get_built_in_rule(size_t index, struct reply_rule *rule) {
-    if (index >= BUILT_IN) {
+    if (index >= BUILT_IN_COUNT) {
         return REPLY_UNKNOWN;
     }
     *rule = built_in[index].rule;
@@ -49,35 +63,38 @@ enum reply_meaning reply_get_built_in_rule(size_t index, struct reply_rule *rule
 }
 
 /* A rule set stores the operator's rules as lines of text, the latest first. A line has a letter
- * for the meaning, the three digits of the code or three spaces, and the words, in lower case.
+ * for the meaning, the three digits of the code or three spaces, and the phrase, in lower case:
+ *
+ *     m421too many connections
  *
  * Earlier versions read these lines, too. They know only the meanings 'm' and 'f', and take every
  * other letter for 'f'. So a line with another meaning has NEVER_A_CODE instead of the digits,
  * which matches no reply there. Also for those versions, the text ends with reply_legacy_rules,
  * which this version skips. */
-enum { KIND, CODE, WORDS = CODE + CODE_LENGTH }; /* offsets in a line */
+enum { LINE_MEANING, LINE_CODE, LINE_PHRASE = LINE_CODE + CODE_LENGTH }; /* offsets in a line */
+#define ANY_CODE "   "
 #define NEVER_A_CODE "!!!"
-static const char kind_letter[] = {
+static const char meaning_letter[] = {
     [REPLY_TOO_MANY] = 'm', [REPLY_TOO_FAST] = 'f', [REPLY_BLOCKED] = 'b', [REPLY_IGNORED] = 'i'};
 
-#define MANY "m   "
-#define FAST "f   "
+#define TOO_MANY_LINE "m   "
+#define TOO_FAST_LINE "f   "
 /* clang-format off */
 const char reply_legacy_rules[] =
-    MANY "too many concurrent\n"
-    MANY "too many connections\n"
-    MANY "too many simultaneous\n"
-    MANY "too many sessions\n"
-    MANY "concurrent connections\n"
-    MANY "concurrency limit\n"
-    MANY "maximum number of connections\n"
-    FAST "connection rate limit\n"
-    FAST "unusual rate\n"
-    FAST "receiving mail at a rate\n"
-    FAST "[tss04]\n"
-    FAST "rl0000\n"
-    FAST "ofr_\n"
-    FAST "ofr0\n";
+    TOO_MANY_LINE "too many concurrent\n"
+    TOO_MANY_LINE "too many connections\n"
+    TOO_MANY_LINE "too many simultaneous\n"
+    TOO_MANY_LINE "too many sessions\n"
+    TOO_MANY_LINE "concurrent connections\n"
+    TOO_MANY_LINE "concurrency limit\n"
+    TOO_MANY_LINE "maximum number of connections\n"
+    TOO_FAST_LINE "connection rate limit\n"
+    TOO_FAST_LINE "unusual rate\n"
+    TOO_FAST_LINE "receiving mail at a rate\n"
+    TOO_FAST_LINE "[tss04]\n"
+    TOO_FAST_LINE "rl0000\n"
+    TOO_FAST_LINE "ofr_\n"
+    TOO_FAST_LINE "ofr0\n";
 /* clang-format on */
 
 static bool starts_with_error_code(const char *text) {
@@ -93,18 +110,21 @@ static void to_lower_case(char *text) {
 
 int reply_add_rule(struct conf *conf, enum reply_meaning meaning, const char *text) {
     const bool is_old_meaning = meaning == REPLY_TOO_MANY || meaning == REPLY_TOO_FAST;
-    const char *code = is_old_meaning ? "   " : NEVER_A_CODE;
-    const char *words = text;
+    const char *code = is_old_meaning ? ANY_CODE : NEVER_A_CODE;
+    const char *phrase = text;
+
+    /* Move a leading reply code into its own field, where earlier versions expect it. */
     if (is_old_meaning && starts_with_error_code(text)) {
         const char *after_code = text + CODE_LENGTH;
         if (*after_code == ' ' || *after_code == '\0') {
             code = text;
-            words = after_code + strspn(after_code, " ");
+            phrase = after_code + strspn(after_code, " ");
         }
     }
 
     char *replies = NULL;
-    if (asprintf(&replies, "%c%.3s%s\n%s", kind_letter[meaning], code, words, conf->replies) < 0) {
+    const char letter = meaning_letter[meaning];
+    if (asprintf(&replies, "%c%.3s%s\n%s", letter, code, phrase, conf->replies) < 0) {
         return -1;
     }
     to_lower_case(replies); /* the other lines are in lower case already */
@@ -116,12 +136,12 @@ int reply_add_rule(struct conf *conf, enum reply_meaning meaning, const char *te
 
 /* ---- a reply ---- */
 
-/* A reply in lower case. */
+/* A reply, prepared for matching. All of it is in lower case. */
 struct reply {
-    char raw[REPLY_READ + 1];
+    char raw[REPLY_READ + 1]; /* the text with its codes and line breaks */
     /* The words of all lines, without their codes, with one space before each. */
     char words[REPLY_READ + 1];
-    size_t raw_length, length;
+    size_t raw_length, words_length;
     char code[CODE_LENGTH + 1];
     char status[STATUS_MAX + 1]; /* the enhanced status code; "": none */
 };
@@ -141,7 +161,7 @@ static size_t enhanced_status_length(const char *text, size_t length) {
         end++;
     }
 
-    if (dots != 2 || end <= sizeof "4.7." - 1 || end > STATUS_MAX) {
+    if (dots != STATUS_DOTS || end <= STATUS_PREFIX_MIN || end > STATUS_MAX) {
         return 0;
     }
     if (text[1] != '.' || text[end - 1] == '.') {
@@ -168,7 +188,7 @@ static size_t reply_codes_length(const struct reply *reply, const char *text, bo
 }
 
 static bool is_space(char c) {
-    return (unsigned char)c <= ' ' || c == '\x7f';
+    return (unsigned char)c <= ' ' || c == ASCII_DELETE;
 }
 
 /* Fill in `words` and `status` from `raw`, one word in each round. */
@@ -178,19 +198,22 @@ static void extract_reply_words(struct reply *reply) {
     bool after_newline = true;
 
     while (next < end) {
-        const size_t codes = reply_codes_length(reply, next, after_newline);
-        if (codes > CODE_END && reply->status[0] == '\0') {
-            memcpy(reply->status, next + CODE_END, codes - CODE_END);
+        /* Skip the codes at the start of a line, but keep the first enhanced status code. */
+        const size_t codes_length = reply_codes_length(reply, next, after_newline);
+        if (codes_length > CODE_END && reply->status[0] == '\0') {
+            memcpy(reply->status, next + CODE_END, codes_length - CODE_END);
         }
-        next += codes;
+        next += codes_length;
 
+        /* Copy one word. */
         if (next < end && !is_space(*next)) {
-            reply->words[reply->length++] = ' ';
+            reply->words[reply->words_length++] = ' ';
         }
         while (next < end && !is_space(*next)) {
-            reply->words[reply->length++] = *next++;
+            reply->words[reply->words_length++] = *next++;
         }
 
+        /* Skip the white space after the word. */
         after_newline = false;
         for (; next < end && is_space(*next); next++) {
             if (*next == '\n') {
@@ -206,11 +229,12 @@ static bool is_host_name_char(char c) {
 
 /* Return where the local part before this '@' begins. It can have spaces if it is in quotes, or
  * in angle brackets, where Postfix repeats it without its quotes. */
-static char *start_of_local_part(char *text, char *sign, bool in_brackets) {
-    char *bracket = in_brackets ? memrchr(text, '<', (size_t)(sign - text)) : NULL;
+static char *start_of_local_part(char *text, char *at_sign, bool in_brackets) {
+    char *bracket = in_brackets ? memrchr(text, '<', (size_t)(at_sign - text)) : NULL;
     bool is_quoted = false;
-    char *start = sign;
+    char *start = at_sign;
 
+    /* Go back to the space or '<' before the address, but not to one within quotes. */
     while (start > text) {
         if (!is_quoted && (is_space(start[-1]) || start[-1] == '<')) {
             break;
@@ -227,24 +251,25 @@ static char *start_of_local_part(char *text, char *sign, bool in_brackets) {
     return start;
 }
 
-/* Reduce each mail address to its '@'. Whoever sent the message has chosen those words.
+/* Reduce each mail address to its '@'. The sender of the message has chosen the words in an
+ * address, so they must not make a rule match.
  * @param text  what follows the code of a reply */
 static void drop_addresses(char *text) {
-    for (char *sign = strchr(text, '@'); sign != NULL; sign = strchr(sign + 1, '@')) {
+    for (char *at_sign = strchr(text, '@'); at_sign != NULL; at_sign = strchr(at_sign + 1, '@')) {
         /* A dot after the domain ends the sentence, and stays. */
-        const char *end = sign + 1;
+        const char *end = at_sign + 1;
         while (is_host_name_char(*end) && (*end != '.' || is_host_name_char(end[1]))) {
             end++;
         }
 
-        sign = start_of_local_part(text, sign, *end == '>');
-        *sign = '@';
-        memmove(sign + 1, end, strlen(end) + 1);
+        at_sign = start_of_local_part(text, at_sign, /* in_brackets = */ *end == '>');
+        *at_sign = '@';
+        memmove(at_sign + 1, end, strlen(end) + 1);
     }
 }
 
-/* @param text  begins with a code */
-static void read_reply(struct reply *reply, const char *text, bool keep_addresses) {
+/* Prepare the text of a reply for matching. The text must begin with a reply code. */
+static void parse_reply(struct reply *reply, const char *text, bool keep_addresses) {
     *reply = (struct reply){0};
     memcpy(reply->raw, text, strnlen(text, REPLY_READ));
     memcpy(reply->code, text, CODE_LENGTH);
@@ -257,7 +282,10 @@ static void read_reply(struct reply *reply, const char *text, bool keep_addresse
     extract_reply_words(reply);
 }
 
-/* ---- whether a rule matches ---- */
+/* ---- whether a rule matches ----
+ *
+ * A `position` points into reply.words. That text begins with a space and ends with a NUL, so a
+ * scan in either direction stops within it. */
 
 /* Return where the sentence ends, but at most GAP_MAX bytes later. */
 static const char *end_of_sentence(const char *text, const char *end) {
@@ -271,12 +299,10 @@ static const char *end_of_sentence(const char *text, const char *end) {
     return last;
 }
 
-/* The text has a space before its first letter. */
 static bool is_at_word_start(const char *position) {
     return !isalpha((unsigned char)position[0]) || !isalpha((unsigned char)position[-1]);
 }
 
-/* The text has a space before its first letter, and ends with a NUL. */
 static bool is_inside_host_name(const char *position) {
     while (is_host_name_char(position[-1])) {
         position--;
@@ -299,7 +325,7 @@ static bool is_inside_url(const char *position) {
     return memmem(word, (size_t)(position - word), "://", strlen("://")) != NULL;
 }
 
-/* Where the words of a rule can begin. Each includes the conditions of those before it. */
+/* Where in a reply a phrase may begin. Each value includes the conditions of the earlier ones. */
 enum anchor {
     ANYWHERE,
     AT_WORD,       /* so that "rate" is not in "corporate" */
@@ -322,30 +348,44 @@ static bool is_list_of_choices(const char *part, size_t length) {
     return part[0] == '{' && part[length - 1] == '}' && memchr(part, '|', length) != NULL;
 }
 
-/* Return whether the words are in the text. " * " stands for any others of the same sentence, and
- * divides the words into parts. A part "{a|b}" stands for either. This finds the first part, and
- * calls itself for the rest. @param gaps  the number of " * " before these words */
-static bool text_contains_phrase(const char *text, const char *end, const char *words,
-                                 size_t length, int gaps, enum anchor anchor) {
-    if (length == 0) {
+/* Return the first occurrence of the words between `text` and `end`; NULL: there is none. */
+static const char *find_between(const char *text, const char *end, const char *words,
+                                size_t length) {
+    return memmem(text, (size_t)(end - text), words, length);
+}
+
+/* Return the next occurrence of the words after the one at `previous`, in the same way. */
+static const char *find_after(const char *previous, const char *end, const char *words,
+                              size_t length) {
+    return memmem(previous + 1, (size_t)(end - previous - 1), words, length);
+}
+
+/* Return whether the phrase occurs between `text` and `end`. This tries each occurrence of each
+ * choice of the first part, and calls itself to find the other parts in the same sentence.
+ * @param gaps_before  the number of gaps in the rule before `phrase` */
+static bool text_contains_phrase(const char *text, const char *end, const char *phrase,
+                                 size_t phrase_length, int gaps_before, enum anchor anchor) {
+    if (phrase_length == 0) {
         return true;
     }
 
-    const char *gap = gaps < GAPS_MAX ? memmem(words, length, " * ", GAP_MARK_LENGTH) : NULL;
-    const size_t part_length = gap != NULL ? (size_t)(gap - words) : length;
+    const char *gap =
+        gaps_before < GAPS_MAX ? memmem(phrase, phrase_length, " * ", GAP_MARK_LENGTH) : NULL;
+    const size_t part_length = gap != NULL ? (size_t)(gap - phrase) : phrase_length;
 
     /* A part that is no list is its only choice. */
-    const bool is_list = is_list_of_choices(words, part_length);
-    const char *choice = is_list ? words + 1 : words;
-    const char *choices_end = is_list ? words + part_length - 1 : words + part_length;
+    const bool is_list = is_list_of_choices(phrase, part_length);
+    const char *choice = is_list ? phrase + 1 : phrase;
+    const char *choices_end = is_list ? phrase + part_length - 1 : phrase + part_length;
 
     while (choice < choices_end) {
         const char *bar = is_list ? memchr(choice, '|', (size_t)(choices_end - choice)) : NULL;
         const char *choice_end = bar != NULL ? bar : choices_end;
-        const size_t size = (size_t)(choice_end - choice);
+        const size_t choice_length = (size_t)(choice_end - choice);
 
-        const char *found = size > 0 ? memmem(text, (size_t)(end - text), choice, size) : NULL;
-        for (; found != NULL; found = memmem(found + 1, (size_t)(end - found - 1), choice, size)) {
+        const char *found =
+            choice_length > 0 ? find_between(text, end, choice, choice_length) : NULL;
+        for (; found != NULL; found = find_after(found, end, choice, choice_length)) {
             if (!is_anchored(found, anchor)) {
                 continue;
             }
@@ -353,14 +393,16 @@ static bool text_contains_phrase(const char *text, const char *end, const char *
                 return true;
             }
 
-            const char *rest = found + size;
-            if (text_contains_phrase(rest, end_of_sentence(rest, end), gap + GAP_MARK_LENGTH,
-                                     length - part_length - GAP_MARK_LENGTH, gaps + 1,
-                                     MAX(anchor, AT_WORD))) {
+            /* The other parts must follow in the same sentence, each at the start of a word. */
+            const char *after = found + choice_length;
+            const char *other_parts = gap + GAP_MARK_LENGTH;
+            const size_t other_length = phrase_length - part_length - GAP_MARK_LENGTH;
+            if (text_contains_phrase(after, end_of_sentence(after, end), other_parts, other_length,
+                                     gaps_before + 1, MAX(anchor, AT_WORD))) {
                 return true;
             }
         }
-        choice += size + 1;
+        choice += choice_length + 1; /* past the '|' */
     }
     return false;
 }
@@ -376,113 +418,126 @@ static size_t reply_code_pattern_length(const char *text, size_t length) {
     return is_digit_or_wildcard(text[1]) && is_digit_or_wildcard(text[2]) ? CODE_LENGTH : 0;
 }
 
-/* Skip the code with which a rule begins, in which x stands for any number, and compare it.
- * @param size  its length; 0: none, so any code matches
- * @return false: `code` is another one */
-static bool match_reply_code(const char **line, size_t *length, size_t size, const char *code) {
+/* Advance *rule past the code pattern with which it begins, such as "4xx" or "x.7.28", and past
+ * the space after that. Reduce *rule_length by as much.
+ * @param pattern_length  0: the rule has no such pattern, so any code matches
+ * @return whether `code` matches the pattern */
+static bool consume_code_pattern(const char **rule, size_t *rule_length, size_t pattern_length,
+                                 const char *code) {
     char pattern[STATUS_MAX + 1] = "";
-    for (size_t i = 0; i < size; i++) {
-        const char c = (*line)[i];
+    for (size_t i = 0; i < pattern_length; i++) {
+        const char c = (*rule)[i];
         pattern[i] = (char)(c == 'x' ? '*' : c);
     }
 
-    const bool has_space = size > 0 && *length > size;
-    const size_t skipped = has_space ? size + 1 : size;
-    *line += skipped;
-    *length -= skipped;
-    return size == 0 || fnmatch(pattern, code, 0) == 0;
+    const bool has_space = pattern_length > 0 && *rule_length > pattern_length;
+    const size_t skipped = has_space ? pattern_length + 1 : pattern_length;
+    *rule += skipped;
+    *rule_length -= skipped;
+    return pattern_length == 0 || fnmatch(pattern, code, 0) == 0;
 }
 
 /* Does a rule begin with a plain word, and not with a receiver's own error code? */
-static bool begins_with_plain_word(const char *line, size_t length) {
+static bool begins_with_plain_word(const char *phrase, size_t length) {
     size_t i = 0;
-    while (i < length && (isalpha((unsigned char)line[i]) || line[i] == '-')) {
+    while (i < length && (isalpha((unsigned char)phrase[i]) || phrase[i] == '-')) {
         i++;
     }
-    return i == length || line[i] == ' ' || line[i] == '{';
+    return i == length || phrase[i] == ' ' || phrase[i] == '{';
 }
 
-/* Return whether a rule "[CODE] [STATUS] WORDS" matches. */
-static bool rule_matches_reply(const struct reply *reply, const char *line, size_t length,
+/* Return whether a rule "[CODE] [STATUS] PHRASE" matches. */
+static bool rule_matches_reply(const struct reply *reply, const char *rule, size_t length,
                                enum anchor anchor) {
-    if (!match_reply_code(&line, &length, reply_code_pattern_length(line, length), reply->code)) {
+    const size_t code_length = reply_code_pattern_length(rule, length);
+    if (!consume_code_pattern(&rule, &length, code_length, reply->code)) {
         return false;
     }
-    if (!match_reply_code(&line, &length, enhanced_status_length(line, length), reply->status)) {
+    const size_t status_length = enhanced_status_length(rule, length);
+    if (!consume_code_pattern(&rule, &length, status_length, reply->status)) {
         return false;
     }
 
     /* A receiver's own error code can be in a URL. */
-    if (anchor == IN_PROSE && !begins_with_plain_word(line, length)) {
+    if (anchor == IN_PROSE && !begins_with_plain_word(rule, length)) {
         anchor = OUTSIDE_NAMES;
     }
-    return text_contains_phrase(reply->words, reply->words + reply->length, line, length, 0,
-                                anchor);
+    return text_contains_phrase(reply->words, reply->words + reply->words_length, rule, length,
+                                /* gaps_before = */ 0, anchor);
 }
 
 static bool line_has_code(const char *line) {
-    return line[CODE] != ' ' && line[CODE] != NEVER_A_CODE[0];
+    return line[LINE_CODE] != ' ' && line[LINE_CODE] != NEVER_A_CODE[0];
 }
 
 /* Return whether a line of a rule set matches. */
 static bool rule_line_matches(const struct reply *reply, const char *line, size_t length) {
-    if (length < WORDS) {
+    if (length < LINE_PHRASE) {
         return false;
     }
-    if (line_has_code(line) && memcmp(line + CODE, reply->raw, CODE_LENGTH) != 0) {
+    if (line_has_code(line) && memcmp(line + LINE_CODE, reply->raw, CODE_LENGTH) != 0) {
         return false;
     }
 
-    const char *words = line + WORDS;
-    if (rule_matches_reply(reply, words, length - WORDS, ANYWHERE)) {
+    const char *phrase = line + LINE_PHRASE;
+    if (rule_matches_reply(reply, phrase, length - LINE_PHRASE, ANYWHERE)) {
         return true;
     }
 
     /* A line that earlier versions understand also matches as plain text of the raw reply. */
-    return line[CODE] != NEVER_A_CODE[0] &&
-           memmem(reply->raw, reply->raw_length, words, length - WORDS) != NULL;
+    return line[LINE_CODE] != NEVER_A_CODE[0] &&
+           memmem(reply->raw, reply->raw_length, phrase, length - LINE_PHRASE) != NULL;
 }
 
 static enum reply_meaning meaning_of_line(const char *line) {
     /* The first element is that of REPLY_UNKNOWN, which has no letter. */
-    const char *letter = memchr(kind_letter + 1, line[KIND], sizeof kind_letter - 1);
-    return letter != NULL ? (enum reply_meaning)(letter - kind_letter) : REPLY_UNKNOWN;
+    const char *letter = memchr(meaning_letter + 1, line[LINE_MEANING], sizeof meaning_letter - 1);
+    return letter != NULL ? (enum reply_meaning)(letter - meaning_letter) : REPLY_UNKNOWN;
 }
 
-/* Find the operator's last rule that matches. */
-static enum reply_meaning match_configured_rules(const struct ruleset *rules, const char *text,
-                                                 const struct reply *reply,
-                                                 struct reply_rule *rule) {
+enum { LEGACY_RULES_LENGTH = sizeof reply_legacy_rules - 1 };
+
+static bool ends_with_legacy_rules(const char *lines, size_t length) {
+    if (length < LEGACY_RULES_LENGTH) {
+        return false;
+    }
+    const char *tail = lines + length - LEGACY_RULES_LENGTH;
+    return memcmp(tail, reply_legacy_rules, LEGACY_RULES_LENGTH) == 0;
+}
+
+/* Find the operator's last rule that matches, which is the first such line of the rule set.
+ * @param reply  `text` as parse_reply() has prepared it, without mail addresses
+ * @return the meaning of the rule that is stored in *rule; REPLY_UNKNOWN: none matches */
+static enum reply_meaning match_operator_rules(const struct ruleset *rules, const char *text,
+                                               const struct reply *reply, struct reply_rule *rule) {
     struct reply with_addresses; /* for a rule that names a mail address */
-    read_reply(&with_addresses, text, true);
+    parse_reply(&with_addresses, text, /* keep_addresses = */ true);
 
     struct compiled compiled;
-    uint32_t left = 0;
+    uint32_t bytes_left = 0;
     const char *line = NULL;
     if (compiled_rule_set_open(rules, &compiled)) {
-        line = compiled_get_string(&compiled, &compiled.header->replies, &left);
+        line = compiled_get_string(&compiled, &compiled.header->replies, &bytes_left);
+    }
+    if (line != NULL && ends_with_legacy_rules(line, bytes_left)) {
+        bytes_left -= LEGACY_RULES_LENGTH; /* those are only for earlier versions */
     }
 
-    const size_t legacy_length = sizeof reply_legacy_rules - 1;
-    if (line != NULL && left >= legacy_length &&
-        memcmp(line + left - legacy_length, reply_legacy_rules, legacy_length) == 0) {
-        left -= (uint32_t)legacy_length;
-    }
+    /* `line` is NULL if the rule set is damaged. Then only the built-in rules apply. */
+    while (line != NULL && bytes_left > 0) {
+        const char *newline = memchr(line, '\n', bytes_left);
+        const size_t line_length = newline != NULL ? (size_t)(newline - line) : bytes_left;
+        const bool names_address = memchr(line, '@', line_length) != NULL;
 
-    while (line != NULL && left > 0) {
-        const char *newline = memchr(line, '\n', left);
-        const size_t size = newline != NULL ? (size_t)(newline - line) : left;
-        const bool names_address = memchr(line, '@', size) != NULL;
-
-        if (rule_line_matches(names_address ? &with_addresses : reply, line, size)) {
-            const size_t start = line_has_code(line) ? CODE : WORDS;
-            *rule = (struct reply_rule){.text = line + start, .length = size - start};
+        if (rule_line_matches(names_address ? &with_addresses : reply, line, line_length)) {
+            const size_t start = line_has_code(line) ? LINE_CODE : LINE_PHRASE;
+            *rule = (struct reply_rule){.text = line + start, .length = line_length - start};
             return meaning_of_line(line);
         }
 
         const uint32_t newline_length = newline != NULL ? 1 : 0;
-        left -= (uint32_t)size + newline_length;
-        line += size + 1;
+        bytes_left -= (uint32_t)line_length + newline_length;
+        line += line_length + 1;
     }
     return REPLY_UNKNOWN;
 }
@@ -497,21 +552,22 @@ enum reply_meaning reply_classify(const struct ruleset *rules, const char *text,
     if (!starts_with_error_code(text)) {
         return REPLY_UNKNOWN;
     }
-    read_reply(&reply, text, false);
+    parse_reply(&reply, text, /* keep_addresses = */ false);
 
     enum reply_meaning meaning = REPLY_UNKNOWN;
     if (rules != NULL) {
-        meaning = match_configured_rules(rules, text, &reply, rule);
+        meaning = match_operator_rules(rules, text, &reply, rule);
     }
 
-    /* The last rule that matches wins, so go backwards. */
-    for (size_t i = BUILT_IN; i > 0 && meaning == REPLY_UNKNOWN; i--) {
+    /* Try the built-in rules if none of the operator's matches. The last rule that matches wins, so
+     * go backwards. */
+    for (size_t i = BUILT_IN_COUNT; i > 0 && meaning == REPLY_UNKNOWN; i--) {
         const struct reply_rule *candidate = &built_in[i - 1].rule;
 
         /* Block lists are known by their host names, so such a rule may match inside of one. */
-        const bool is_list_name =
+        const bool names_block_list =
             built_in[i - 1].meaning == REPLY_BLOCKED && strchr(candidate->text, ' ') == NULL;
-        const enum anchor anchor = is_list_name ? AT_WORD : IN_PROSE;
+        const enum anchor anchor = names_block_list ? AT_WORD : IN_PROSE;
 
         if (rule_matches_reply(&reply, candidate->text, candidate->length, anchor)) {
             *rule = *candidate;

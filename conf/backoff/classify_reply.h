@@ -19,7 +19,7 @@
 enum { REPLY_READ = 512 /**< bytes of a reply that are read */ };
 
 enum reply_meaning {
-    REPLY_UNKNOWN, /**< no line fits */
+    REPLY_UNKNOWN, /**< no rule matches */
     REPLY_TOO_MANY,
     REPLY_TOO_FAST,
     REPLY_BLOCKED, /**< the receiver refuses all mail of this sender */
@@ -33,7 +33,7 @@ extern const char *const reply_option[];
 struct reply_rule {
     const char *text; /**< the rule as written, without the option; not terminated */
     size_t length;
-    const char *source; /**< software or receiver; NULL: a line of slotshare.ini */
+    const char *source; /**< software or receiver; NULL: a rule of slotshare.ini */
 };
 
 /** The default rules that libraries before 0.3.0 expect to find in the segment. */
@@ -49,9 +49,9 @@ enum reply_meaning reply_get_built_in_rule(size_t index, struct reply_rule *rule
 /**
  * Return the meaning of a reply, which may contain any bytes. Takes about 0.1 ms, and allocates
  * nothing.
- * @param rules  NULL: only built-in lines
- * @param rule  gets the line, unless it is NULL or the result is REPLY_UNKNOWN. If another process
- *              can replace the rule set, do not read its text.
+ * @param rules  NULL: only the built-in rules
+ * @param rule  gets the matching rule, unless it is NULL or the result is REPLY_UNKNOWN. If
+ *              another process can replace the rule set, do not read its text.
  */
-enum reply_meaning reply_classify(const struct ruleset *rules, const char *reply,
+enum reply_meaning reply_classify(const struct ruleset *rules, const char *text,
                                   struct reply_rule *rule);
