@@ -23,8 +23,8 @@
  * throttle. Only a limit that is in use rises, so a quiet night proves nothing, and loses nothing.
  *
  * `back_off = N% for TIME` is a penalty instead. The throttle is HOLDING at N% of the open
- * connections for TIME, and then PROBING by
- * the clock, every quarter of TIME. Its steps are as large as possible until one is refused.
+ * connections for TIME, and then PROBING by the clock, every quarter of TIME. Its steps are as
+ * large as possible until one is refused.
  *
  * By default, "too fast" makes no throttle but a pace (pace.h).
  *
@@ -108,7 +108,8 @@ enum back_off_state { BACK_OFF_MEASURING, BACK_OFF_HOLDING, BACK_OFF_PROBING };
 
 enum back_off_state back_off_state_of(const struct conf_override *throttle);
 
-/** Return whether a throttle that learns is at a step that is not worth a line in a log. */
+/** Return whether a throttle that learns is at a step that is not worth a line in a log: a probe,
+ * or a measurement other than the first, which starts from the configured limit. */
 static inline bool back_off_is_provisional(const struct conf_override *throttle) {
     const enum back_off_state state = back_off_state_of(throttle);
     const bool is_first = throttle->lowered.before == throttle->lowered.goal;
@@ -134,10 +135,10 @@ struct back_off_refusal {
 };
 
 /** Lower a throttle, or the configured limit that it starts from. `until` does not change.
- * @return false: the refusal tells nothing new */
+ * @return false: the refusal adds no information, and nothing has changed */
 bool back_off_lower_limit(struct conf_override *throttle, const struct back_off_refusal *refusal);
 
-/** Let a throttle that learns see how many connections are open on all hosts. That can change its
+/** Pass the number of open connections on all hosts to a throttle that learns. That can change its
  * state, or make it `over`. `until` does not change.
  * @return whether it has changed */
 bool back_off_note_open_connections(struct conf_override *throttle, uint32_t open, uint64_t now);
