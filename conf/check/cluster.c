@@ -1,6 +1,13 @@
 /* SPDX-License-Identifier: MIT */
-/* Check [node] and [cluster] after the whole file is read: find lines that are valid alone but
- * contradict each other, such as two members with the same address. */
+/*
+ * Check [node] and [cluster] after the whole file is read: find lines that are valid alone but
+ * contradict each other, such as two members with the same address.
+ *
+ * This also completes the configuration with what depends on several lines: it sorts the members,
+ * finds this node among them, and sets the defaults of reserve and counters_max.
+ *
+ * A line number of 0, as in conf->line, means that the file does not have the option.
+ */
 #include <stdlib.h>
 #include <string.h>
 
@@ -11,32 +18,32 @@
 #include "conf/cluster/member_url.h"
 
 /* Compare a member with one that is before it in the file. */
-static void check_members_do_not_conflict(struct parse *parse, const struct conf_member *first,
+static void check_members_do_not_conflict(struct parse *parse, const struct conf_member *earlier,
                                           const struct conf_member *member) {
     const struct errors_location location =
-        errors_format_location(&parse->errors, first->line, member->line);
+        errors_format_location(&parse->errors, earlier->line, member->line);
 
-    if (strcmp(first->name, member->name) == 0) {
+    if (strcmp(earlier->name, member->name) == 0) {
         errors_add(&parse->errors, member->line,
                    "member \"%s\" is listed twice, first in %s: names must differ", member->name,
                    location.text);
-    } else if (name_hash_text(first->name) == name_hash_text(member->name)) {
+    } else if (name_hash_text(earlier->name) == name_hash_text(member->name)) {
         errors_add(&parse->errors, member->line,
                    "members \"%s\" and \"%s\" (%s) have the same hash: rename one", member->name,
-                   first->name, location.text);
+                   earlier->name, location.text);
     }
 
-    const bool have_urls = *first->url != '\0' && *member->url != '\0';
-    if (have_urls && strcmp(value_url_address(first->url), value_url_address(member->url)) == 0) {
+    const bool have_urls = *earlier->url != '\0' && *member->url != '\0';
+    if (have_urls && strcmp(value_url_address(earlier->url), value_url_address(member->url)) == 0) {
         errors_add(
             &parse->errors, member->line,
             "member \"%s\" has the same address as \"%s\" (%s): %s; each member needs its own",
-            member->name, first->name, location.text, value_url_address(member->url));
+            member->name, earlier->name, location.text, value_url_address(member->url));
     }
 }
 
 /* Set conf.self. A file must list this node, or a pattern with which it may join. */
-static void check_own_membership(struct parse *parse) {
+static void find_self_among_members(struct parse *parse) {
     struct conf *conf = parse->conf;
     if (conf->node[0] == '\0') {
         return; /* already reported */
@@ -61,17 +68,10 @@ static void check_own_membership(struct parse *parse) {
         conf->node, origin, conf->node);
 }
 
-/* Refuse an address without TLS, because others on the network could read and forge messages.
- * Committed configurations are not checked, because they may be older than this rule.
- * @param first_tls_line  lowered to `line` if the address uses TLS; 0: none does so far */
-static void check_url_uses_tls(struct parse *parse, const char *url, uint32_t line,
-                               uint32_t *first_tls_line) {
-    if (value_url_uses_tls(url)) {
-        if (*first_tls_line == 0 || line < *first_tls_line) {
-            *first_tls_line = line;
-        }
-        return;
-    }
+/* Refuse an address without TLS unless the file allows it, because others on the network could
+ * read and forge messages. Committed configurations, for which parse->as_node is set, are not
+ * checked, because they may be older than this rule. */
+static void check_url_without_tls(struct parse *parse, const char *url, uint32_t line) {
     if (*url == '\0' || parse->as_node != NULL) {
         return;
     }
@@ -90,16 +90,28 @@ static void check_url_uses_tls(struct parse *parse, const char *url, uint32_t li
     }
 }
 
-/* @param tls_line  the first line with an address that uses TLS */
-static void check_tls_files(struct parse *parse, const struct conf *conf, uint32_t tls_line) {
-    const char *certificate = *conf->certificate != '\0' ? "" : " certificate";
-    const char *key = *conf->key != '\0' ? "" : " key";
-    const char *ca = *conf->ca != '\0' ? "" : " ca";
+/* Check a URL without TLS, or note the line of one with TLS.
+ * @param first_tls_line  the lowest such line so far; 0: none */
+static void check_url(struct parse *parse, const char *url, uint32_t line,
+                      uint32_t *first_tls_line) {
+    if (!value_url_uses_tls(url)) {
+        check_url_without_tls(parse, url, line);
+    } else if (*first_tls_line == 0 || line < *first_tls_line) {
+        *first_tls_line = line;
+    }
+}
 
-    if (*certificate != '\0' || *key != '\0' || *ca != '\0') {
+/* Report the options for TLS that are missing.
+ * @param tls_line  the first line with an address that uses TLS */
+static void check_tls_files(struct parse *parse, const struct conf *conf, uint32_t tls_line) {
+    const char *missing_certificate = *conf->certificate != '\0' ? "" : " certificate";
+    const char *missing_key = *conf->key != '\0' ? "" : " key";
+    const char *missing_ca = *conf->ca != '\0' ? "" : " ca";
+
+    if (*missing_certificate != '\0' || *missing_key != '\0' || *missing_ca != '\0') {
         errors_add(&parse->errors, tls_line,
-                   "tls+tcp needs files that are missing in [cluster]:%s%s%s", certificate, key,
-                   ca);
+                   "tls+tcp needs files that are missing in [cluster]:%s%s%s", missing_certificate,
+                   missing_key, missing_ca);
     }
 }
 
@@ -107,9 +119,9 @@ static void check_urls(struct parse *parse) {
     const struct conf *conf = parse->conf;
     uint32_t first_tls_line = 0;
 
-    check_url_uses_tls(parse, conf->listen, conf->line.listen, &first_tls_line);
+    check_url(parse, conf->listen, conf->line.listen, &first_tls_line);
     for (uint32_t i = 0; i < conf->members; i++) {
-        check_url_uses_tls(parse, conf->member[i].url, conf->member[i].line, &first_tls_line);
+        check_url(parse, conf->member[i].url, conf->member[i].line, &first_tls_line);
     }
 
     if (conf->insecure && !conf->plain) {
@@ -121,14 +133,22 @@ static void check_urls(struct parse *parse) {
     }
 }
 
-/* Check and sort the members, and set the default reserve, which depends on their number. */
-static void check_members(struct parse *parse) {
+/* The default of `reserve` depends on the number of members. */
+static void set_default_reserve(struct conf *conf) {
+    if (conf->line.reserve == 0) {
+        const struct defaults *defaults = defaults_of_version(conf->defaults);
+        conf->reserve_percent = conf->members == 2 ? defaults->reserve_of_two : defaults->reserve;
+    }
+}
+
+/* Check and sort the members, and set the fields that depend on them. */
+static void check_and_sort_members(struct parse *parse) {
     struct conf *conf = parse->conf;
 
-    uint32_t sharing = 0;
+    uint32_t members_with_slots = 0;
     for (uint32_t i = 0; i < conf->members; i++) {
         if (!conf->member[i].witness) {
-            sharing++;
+            members_with_slots++;
         }
         for (uint32_t j = 0; j < i; j++) {
             check_members_do_not_conflict(parse, &conf->member[j], &conf->member[i]);
@@ -136,23 +156,20 @@ static void check_members(struct parse *parse) {
     }
     qsort(conf->member, conf->members, sizeof *conf->member, array_compare_names);
 
-    if (sharing == 0) {
+    if (members_with_slots == 0) {
         errors_add(
             &parse->errors, parse->once[SECTION_CLUSTER],
             "[cluster] has no member that holds slots: add \"member NAME = tls+tcp://HOST:PORT\""
             " lines, one for each host");
     } else {
-        check_own_membership(parse);
+        find_self_among_members(parse);
     }
 
-    if (conf->line.reserve == 0) {
-        const struct defaults *defaults = defaults_of_version(conf->defaults);
-        conf->reserve_percent = conf->members == 2 ? defaults->reserve_of_two : defaults->reserve;
-    }
+    set_default_reserve(conf);
 }
 
 /* The counter table grows from counters to counters_max, by default to 16 times its size. */
-static void check_counter_table_sizes(struct parse *parse) {
+static void check_or_default_counters_max(struct parse *parse) {
     enum { GROWTH = 16 };
     struct conf *conf = parse->conf;
 
@@ -168,9 +185,9 @@ static void check_counter_table_sizes(struct parse *parse) {
 }
 
 void check_cluster(struct parse *parse) {
-    check_counter_table_sizes(parse);
+    check_or_default_counters_max(parse);
     if (parse->conf->clustered) {
-        check_members(parse);
+        check_and_sort_members(parse);
         check_urls(parse);
     }
 }

@@ -1,6 +1,11 @@
 /* SPDX-License-Identifier: MIT */
-/* Look up the local users that a configuration names as senders, and find senders that are probably
- * mistyped. */
+/*
+ * Look up the local users that a configuration names as senders, and find senders that are probably
+ * mistyped. A sender that matches no mail is not limited, and nothing else would show that.
+ *
+ * Mail servers name a local user by number, as in uid:1000. An operator may also write uid:alice,
+ * which has to be converted with the user database of this host.
+ */
 #include "conf/check/senders.h"
 
 #include <pwd.h>

@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* Detect a configuration file that is valid, but has probably been cut off or overwritten. */
+/*
+ * Detect a configuration file that is valid, but has probably been cut off or overwritten. Loading
+ * it would silently remove limits, or make a member use the whole limits of its cluster.
+ */
 #include "conf/check/truncation.h"
 
 #include <limits.h>
@@ -10,7 +13,7 @@
 
 #include "conf/base/parser.h"
 
-/* Return whether the file itself limits something here, whatever an override says. */
+/* Return whether the file itself sets this limit to a number, whatever an override says. */
 static bool is_limited_by_file(const struct conf_limit *limit) {
     if (limit->line == 0) {
         return false;
@@ -20,7 +23,7 @@ static bool is_limited_by_file(const struct conf_limit *limit) {
     return in_file >= 0;
 }
 
-bool conf_would_lose_all_limits(const struct conf *now, const struct conf *next) {
+bool conf_would_lose_all_limits(const struct conf *current, const struct conf *next) {
     for (size_t i = 0; i < next->limits; i++) {
         if (is_limited_by_file(&next->limit[i])) {
             return false;
@@ -28,13 +31,13 @@ bool conf_would_lose_all_limits(const struct conf *now, const struct conf *next)
     }
 
     bool has_limits_now = false;
-    for (size_t i = 0; i < now->limits; i++) {
-        if (!is_limited_by_file(&now->limit[i])) {
+    for (size_t i = 0; i < current->limits; i++) {
+        if (!is_limited_by_file(&current->limit[i])) {
             continue;
         }
 
         /* If `next` still has the option, it has removed this limit on purpose. */
-        if (section_find(next, next->limits, &now->limit[i]) != NULL) {
+        if (section_find(next, next->limits, &current->limit[i]) != NULL) {
             return false;
         }
         has_limits_now = true;
@@ -50,7 +53,8 @@ bool conf_is_empty(const struct conf *conf, const char *path) {
     return stat(path, &status) == 0 && S_ISREG(status.st_mode) && status.st_size == 0;
 }
 
-/* A member has `enrollment` beside its file, and a committed configuration in its state. */
+/* A host counts as a member if the directory `enrollment` is beside its configuration file, and its
+ * state directory has a committed configuration. */
 bool conf_lost_cluster_section(const struct conf *conf) {
     char enrollment[PATH_MAX];
     char committed[2 * PATH_MAX];

@@ -15,10 +15,10 @@
     "want no limits, use 'slotshare reload --no-limits'"
 
 /**
- * Return whether `next` sets no limit, although `now` has some. A limit that `next` sets to -1 is
- * removed on purpose, so then the file counts as complete. Overrides do not matter.
+ * Return whether `next` sets no limit, although `current` has some. A limit that `next` sets to -1
+ * is removed on purpose, so then the file counts as complete. Overrides do not matter.
  */
-bool conf_would_lose_all_limits(const struct conf *now, const struct conf *next);
+bool conf_would_lose_all_limits(const struct conf *current, const struct conf *next);
 
 /** Return whether the file is empty, which may mean that it is just being saved.
  * @param conf loaded from this file. It can still have limits, from its drop-in directory */
