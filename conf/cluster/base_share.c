@@ -1,6 +1,12 @@
 /* SPDX-License-Identifier: MIT */
-/* Divide a limit among the members without a message: base shares by rendezvous hashing, and the
- * reserves that members keep when they are cut off. */
+/*
+ * Divide a limit among the members without a message: base shares by rendezvous hashing, and the
+ * reserves that members keep when they are cut off.
+ *
+ * A limit is split into members->count equal parts. Members and counters are identified by the
+ * name_hash() of their names. A quarantined part counts in the division, but nobody may use it,
+ * because mail that was sent with it may still count. A negative limit is unlimited.
+ */
 #include "conf/cluster/base_share.h"
 
 #include "conf/base/hash.h"
@@ -9,7 +15,7 @@ uint64_t name_hash(const char *name, size_t length) {
     return hash_name(name, length);
 }
 
-/* Return the index of a member, or count. */
+/* Return the index of a member; members->count: it is not in the list. */
 static uint32_t find_member(const struct share_holders *members, uint64_t member) {
     uint32_t i = 0;
     while (i < members->count && members->hash[i] != member) {
@@ -28,7 +34,7 @@ void share_holders_mark_quarantined(struct share_holders *members, const uint64_
     for (uint32_t i = 0; i < count; i++) {
         const uint32_t index = find_member(members, hash[i]);
         if (index >= CONF_MEMBERS_MAX) {
-            continue;
+            continue; /* it is not in the list, and the list is full */
         }
 
         /* A node that is no longer a member is appended. */
@@ -78,7 +84,8 @@ uint32_t share_holders_min_recent_count(const struct share_holders *members) {
 
 bool share_holders_keep_base_shares(const struct share_holders *before,
                                     const struct share_holders *now) {
-    if (share_holders_min_recent_count(before) != before->count) {
+    const uint32_t not_quarantined = share_holders_min_recent_count(before);
+    if (not_quarantined != before->count) {
         return false;
     }
 

@@ -81,7 +81,7 @@ bool shares_survive_limit_increase(const struct share_holders *members, int32_t 
  * The number of a grant also encodes its grant limit: the limit that the share was computed from,
  * if that is not the committed one. Members of all versions store this number with the share, and
  * report it. A coordinator counts from GRANT_NUMBER_FIRST in steps of GRANT_NUMBER_STEP, and
- * subtracts the grant limit.
+ * subtracts the grant limit. So the limit is the distance to the next multiple of the step.
  */
 #define GRANT_NUMBER_FIRST (UINT64_C(1) << 40)
 #define GRANT_NUMBER_STEP (UINT64_C(1) << 20)

@@ -1,5 +1,13 @@
 /* SPDX-License-Identifier: MIT */
-/* Describe how two configurations differ in the settings that all members must agree on. */
+/*
+ * Describe how two configurations differ in the settings that all members must agree on. The result
+ * is one line for an operator, with the first few differences separated by commas:
+ *
+ *     reserve 25 -> 30%, member mta3 added
+ *
+ * The second half of the file compares three configurations, to find the changes that an operator
+ * would undo by loading a file that was edited from an outdated version.
+ */
 #include <stdarg.h>
 #include <stdio.h>
 #include <string.h>
@@ -10,16 +18,18 @@
 #include "conf/cluster/digest.h"
 #include "conf/time/hours.h"
 
-enum { SHOWN_MAX = 5 };
+enum { SHOWN_MAX = 5 }; /* differences that are described; further ones are only counted */
 
 /* A list of differences that is being written. */
 struct differences {
     FILE *out;
-    unsigned count;                      /* of all, including those that are not shown */
-    unsigned removed;                    /* the number of limits that were removed */
-    unsigned quotas_ended, quotas_begun; /* long rate limits whose counters end, and begin */
+    unsigned count;   /* of all, including those that are not shown */
+    unsigned removed; /* the number of limits that were removed */
+    /* Quotas whose counters end, and whose counters begin. Both together suggest a renaming. */
+    unsigned quotas_ended, quotas_begun;
 };
 
+/* Count a difference, and write it if it is one of the first SHOWN_MAX. */
 __attribute__((format(printf, 2, 3))) static void add_difference(struct differences *list,
                                                                  const char *format, ...) {
     const unsigned earlier = list->count++;
@@ -52,13 +62,13 @@ static const char *member_kind_name(const struct conf_member *member) {
 static void compare_members(struct differences *list, const struct conf *old,
                             const struct conf *now) {
     for (uint32_t i = 0; i < old->members; i++) {
-        const struct conf_member *a = &old->member[i];
-        const struct conf_member *b = conf_member_find(now, a->name);
-        if (b == NULL) {
-            add_difference(list, "%s %s removed", member_kind_name(a), a->name);
-        } else if (a->witness != b->witness || a->drained != b->drained) {
-            add_difference(list, "%s %s becomes a %s", member_kind_name(a), a->name,
-                           member_kind_name(b));
+        const struct conf_member *before = &old->member[i];
+        const struct conf_member *after = conf_member_find(now, before->name);
+        if (after == NULL) {
+            add_difference(list, "%s %s removed", member_kind_name(before), before->name);
+        } else if (before->witness != after->witness || before->drained != after->drained) {
+            add_difference(list, "%s %s becomes a %s", member_kind_name(before), before->name,
+                           member_kind_name(after));
         }
     }
 
@@ -85,15 +95,22 @@ static struct limit_text format_limit_value(const struct conf_limit *limit) {
     return out;
 }
 
-/* Compare two lines of conf.first. @param a, b  the offset of each, plus 1; 0: none */
-static bool same_priority_list(const struct conf *old, uint32_t a, const struct conf *now,
-                               uint32_t b) {
-    const char *one = a != 0 ? old->first + a - 1 : "";
-    const char *other = b != 0 ? now->first + b - 1 : "";
-    const size_t length = strcspn(one, "\n");
-    return length == strcspn(other, "\n") && memcmp(one, other, length) == 0;
+/* Return a value of the option `first`, which ends at a newline; "": there is none.
+ * @param position  as in conf_limit.first: its offset in conf->first plus 1, or 0 for none */
+static const char *priority_list_at(const struct conf *conf, uint32_t position) {
+    return position != 0 ? conf->first + position - 1 : "";
 }
 
+/* Return whether two values of the option `first` are equal. The positions are as above. */
+static bool same_priority_list(const struct conf *old, uint32_t old_position,
+                               const struct conf *now, uint32_t now_position) {
+    const char *before = priority_list_at(old, old_position);
+    const char *after = priority_list_at(now, now_position);
+    const size_t length = strcspn(before, "\n");
+    return length == strcspn(after, "\n") && memcmp(before, after, length) == 0;
+}
+
+/* A quota is a rate limit with a window so long that the bridge stores its usage. */
 static bool is_quota(const struct conf_limit *limit) {
     return limit->seconds > CONF_SECONDS_STORED && limit->limit > 0;
 }
@@ -103,71 +120,76 @@ struct limit_differences {
     bool number, warm_up, hours, first, enforce, count_per, names;
 };
 
-static struct limit_differences find_differences(const struct conf *old, const struct conf_limit *a,
+static uint64_t hash_of_listed_names(const struct conf *conf, const struct conf_limit *limit) {
+    return digest_add_listed_names(0, conf, limit, /* with_aliases = */ true);
+}
+
+/* Compare `before`, a limit of `old`, with `after`, the same limit in `now`. */
+static struct limit_differences find_differences(const struct conf *old,
+                                                 const struct conf_limit *before,
                                                  const struct conf *now,
-                                                 const struct conf_limit *b) {
+                                                 const struct conf_limit *after) {
     return (struct limit_differences){
-        .number = a->limit != b->limit || a->seconds != b->seconds,
-        .warm_up = digest_add_warm_up(0, old, a) != digest_add_warm_up(0, now, b),
-        .hours = hours_hash(old, a) != hours_hash(now, b),
-        .first = !same_priority_list(old, a->first, now, b->first),
-        .enforce = conf_is_observe_only(a) != conf_is_observe_only(b),
-        .count_per = a->parts != b->parts || a->each != b->each,
-        .names =
-            digest_add_listed_names(0, old, a, true) != digest_add_listed_names(0, now, b, true),
+        .number = before->limit != after->limit || before->seconds != after->seconds,
+        .warm_up = digest_add_warm_up(0, old, before) != digest_add_warm_up(0, now, after),
+        .hours = hours_hash(old, before) != hours_hash(now, after),
+        .first = !same_priority_list(old, before->first, now, after->first),
+        .enforce = conf_is_observe_only(before) != conf_is_observe_only(after),
+        .count_per = before->parts != after->parts || before->each != after->each,
+        .names = hash_of_listed_names(old, before) != hash_of_listed_names(now, after),
     };
 }
 
 static void compare_limit(struct differences *list, const struct conf *old,
-                          const struct conf_limit *a, const struct conf *now,
-                          const struct conf_limit *b) {
-    char text[CONF_SECTION_TEXT];
-    const struct limit_differences differs = find_differences(old, a, now, b);
-    (void)conf_format_section_and_option(a, text);
+                          const struct conf_limit *before, const struct conf *now,
+                          const struct conf_limit *after) {
+    char section[CONF_SECTION_TEXT];
+    const struct limit_differences differs = find_differences(old, before, now, after);
+    (void)conf_format_section_and_option(before, section);
 
     if (differs.number) {
-        add_difference(list, "limit of %s %s -> %s", text, format_limit_value(a).text,
-                       format_limit_value(b).text);
+        add_difference(list, "limit of %s %s -> %s", section, format_limit_value(before).text,
+                       format_limit_value(after).text);
     }
     if (differs.warm_up) {
-        add_difference(list, "warm_up of %s changed", text);
+        add_difference(list, "warm_up of %s changed", section);
     }
     if (differs.hours) {
-        add_difference(list, "hours of %s changed, or the limit within them", text);
+        add_difference(list, "hours of %s changed, or the limit within them", section);
     }
     if (differs.first) {
-        add_difference(list, "the list 'first' in %s changed", text);
+        add_difference(list, "the list 'first' in %s changed", section);
     }
     if (differs.enforce) {
         const char *change =
-            conf_is_observe_only(b) ? "enforced -> only observed" : "only observed -> enforced";
-        add_difference(list, "limit of %s %s", text, change);
+            conf_is_observe_only(after) ? "enforced -> only observed" : "only observed -> enforced";
+        add_difference(list, "limit of %s %s", section, change);
     }
     if (differs.count_per) {
-        add_difference(list, "count_per of %s changed", text);
+        add_difference(list, "count_per of %s changed", section);
 
-        /* Its counters get other names. */
-        if (is_quota(a)) {
+        /* With another count_per, the counters of the limit get other names. */
+        if (is_quota(before)) {
             list->quotas_ended++;
         }
-        if (is_quota(b)) {
+        if (is_quota(after)) {
             list->quotas_begun++;
         }
     }
     if (differs.names) {
-        add_difference(list, "names in %s changed", text);
+        add_difference(list, "names in %s changed", section);
     }
 }
 
 static void describe_added_limit(struct differences *list, const struct conf_limit *limit) {
-    char text[CONF_SECTION_TEXT];
+    char section[CONF_SECTION_TEXT];
     if (!conf_is_rate_limit(limit->option) || limit->limit < 0) {
         add_difference(list, "limit %s of %s added", format_limit_value(limit).text,
-                       conf_format_section_and_option(limit, text));
+                       conf_format_section_and_option(limit, section));
         return;
     }
 
-    add_difference(list, "added %s: %d %s per %s%s", section_format_header(limit, text),
+    add_difference(list, "added %s: %d %s per %s%s", section_format_header(limit, section),
                    (int)limit->limit, name_option[limit->option].unit,
                    value_format_window(limit->seconds).text,
                    conf_is_per_node(limit->option) ? " on each host" : "");
@@ -175,27 +197,27 @@ static void describe_added_limit(struct differences *list, const struct conf_lim
 
 static void compare_limits(struct differences *list, const struct conf *old,
                            const struct conf *now) {
-    char text[CONF_SECTION_TEXT];
+    char section[CONF_SECTION_TEXT];
     for (size_t i = 0; i < old->limits; i++) {
-        const struct conf_limit *a = &old->limit[i];
-        const struct conf_limit *b = section_find(now, now->limits, a);
-        if (b != NULL) {
-            compare_limit(list, old, a, now, b);
+        const struct conf_limit *before = &old->limit[i];
+        const struct conf_limit *after = section_find(now, now->limits, before);
+        if (after != NULL) {
+            compare_limit(list, old, before, now, after);
         } else {
-            add_difference(list, "limit %s of %s removed", format_limit_value(a).text,
-                           conf_format_section_and_option(a, text));
+            add_difference(list, "limit %s of %s removed", format_limit_value(before).text,
+                           conf_format_section_and_option(before, section));
             list->removed++;
-            if (is_quota(a)) {
+            if (is_quota(before)) {
                 list->quotas_ended++;
             }
         }
     }
 
     for (size_t i = 0; i < now->limits; i++) {
-        const struct conf_limit *b = &now->limit[i];
-        if (section_find(old, old->limits, b) == NULL) {
-            describe_added_limit(list, b);
-            if (is_quota(b)) {
+        const struct conf_limit *after = &now->limit[i];
+        if (section_find(old, old->limits, after) == NULL) {
+            describe_added_limit(list, after);
+            if (is_quota(after)) {
                 list->quotas_begun++;
             }
         }
@@ -258,7 +280,7 @@ unsigned conf_describe_differences(const struct conf *old, const struct conf *no
     }
     compare_absent_and_quarantined(&list, old, now);
 
-    const unsigned count = list.count;
+    const unsigned total = list.count;
     if (list.count > SHOWN_MAX) {
         summarize_the_rest(&list);
     }
@@ -273,10 +295,13 @@ unsigned conf_describe_differences(const struct conf *old, const struct conf *no
 
     (void)fclose(list.out); /* writes as much as fits */
     out[size - 1] = '\0';
-    return count;
+    return total;
 }
 
-/* ---- a file that was edited from an outdated version ---- */
+/* ---- a file that was edited from an outdated version ----
+ *
+ * `base` is the version from which the file `edited` was made, and `current` is the version that
+ * has replaced `base` since. A change from `base` to `current` is undone if `edited` lacks it. */
 
 bool conf_limits_are_equal(const struct conf *one, const struct conf_limit *a,
                            const struct conf *other, const struct conf_limit *b) {
@@ -289,7 +314,8 @@ bool conf_limits_are_equal(const struct conf *one, const struct conf_limit *a,
     return memcmp(&found, &none, sizeof found) == 0;
 }
 
-/* Has the number changed since `base`, and is it back in the edited file? NULL: one lacks it */
+/* Return whether the number of a limit has changed since `base`, and the edited file has the old
+ * one. An argument is NULL if that configuration lacks the limit. */
 static bool restores_number(const struct conf_limit *in_base, const struct conf_limit *in_current,
                             const struct conf_limit *in_edited) {
     if (in_base == NULL || in_current == NULL || in_edited == NULL) {
@@ -298,18 +324,22 @@ static bool restores_number(const struct conf_limit *in_base, const struct conf_
     return in_base->limit == in_edited->limit && in_base->limit != in_current->limit;
 }
 
-/* Describe how `edited` would undo a change of this limit, if it does. */
+/* Describe how `edited` would undo a change of a limit, if it does.
+ * @param key  any limit with the same section and option */
 static void add_reverted_limit(struct differences *list, const struct conf *base,
                                const struct conf *current, const struct conf *edited,
-                               const struct conf_limit *section) {
-    const struct conf_limit *in_base = section_find(base, base->limits, section);
-    const struct conf_limit *in_current = section_find(current, current->limits, section);
-    const struct conf_limit *in_edited = section_find(edited, edited->limits, section);
-    char text[CONF_SECTION_TEXT];
+                               const struct conf_limit *key) {
+    const struct conf_limit *in_base = section_find(base, base->limits, key);
+    const struct conf_limit *in_current = section_find(current, current->limits, key);
+    const struct conf_limit *in_edited = section_find(edited, edited->limits, key);
+    char section[CONF_SECTION_TEXT];
 
+    /* Apart from an old number, a limit counts only if the edited file has it exactly as `base`. */
     if (!restores_number(in_base, in_current, in_edited)) {
-        const bool has_changed = !conf_limits_are_equal(base, in_base, current, in_current);
-        if (!has_changed || !conf_limits_are_equal(base, in_base, edited, in_edited)) {
+        if (conf_limits_are_equal(base, in_base, current, in_current)) {
+            return;
+        }
+        if (!conf_limits_are_equal(base, in_base, edited, in_edited)) {
             return;
         }
     }
@@ -320,7 +350,7 @@ static void add_reverted_limit(struct differences *list, const struct conf *base
         const struct conf_limit *limit = in_current != NULL ? in_current : in_edited;
         const char *change = in_current != NULL ? "removed" : "added";
         add_difference(list, "limit %s of %s %s", format_limit_value(limit).text,
-                       conf_format_section_and_option(section, text), change);
+                       conf_format_section_and_option(key, section), change);
     }
 }
 

@@ -1,7 +1,11 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * Parse and match `member` lines with a `*`, which let any node with a matching name join the
- * cluster without an operator.
+ * cluster without an operator:
+ *
+ *     member mta-* = tls+tcp://mta-*.example.net:7946
+ *
+ * The name has exactly one `*`. The text that it matches replaces each `*` in the URL.
  */
 #include <string.h>
 
@@ -9,7 +13,9 @@
 #include "conf/base/parser.h"
 #include "conf/base/value.h"
 
-/* Write a URL, with this text in place of each '*'. @return false: it is not valid */
+/* Write a URL, with the `length` bytes of `text` in place of each '*' of the pattern.
+ * @param out  CONF_URL_MAX + 1 bytes
+ * @return false: the result is too long, or no valid URL */
 static bool expand_url_wildcard(const char *pattern, const char *text, size_t length, char *out) {
     char url[CONF_URL_MAX + 1];
     size_t used = 0;
@@ -48,14 +54,15 @@ bool conf_node_may_auto_join(const struct conf_join *join, uint32_t joins, const
             continue;
         }
 
-        if (expand_url_wildcard(join[i].url, name + prefix_length, length - fixed_length, out)) {
+        const char *matched = name + prefix_length;
+        if (expand_url_wildcard(join[i].url, matched, length - fixed_length, out)) {
             return true;
         }
     }
     return false;
 }
 
-/* @param name  has at least one '*' */
+/* The name must have at least one '*'. */
 static bool has_second_star(const char *name) {
     const char *star = strchr(name, '*');
     return strchr(star + 1, '*') != NULL;
@@ -76,7 +83,7 @@ void parse_member_pattern(struct parse *parse, const char *name, const char *url
 
     /* Check the URL that a node would get if the '*' matched "1". */
     const bool is_valid_url =
-        strlen(url) <= CONF_URL_MAX && expand_url_wildcard(url, "1", 1, example);
+        strlen(url) <= CONF_URL_MAX && expand_url_wildcard(url, "1", strlen("1"), example);
     if (!is_valid_url || !value_url_uses_tls(example)) {
         parse_error(parse,
                     "%s is not an address of hosts that may join by themselves: write "

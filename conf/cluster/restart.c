@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Tell whether a changed configuration needs a restart of the bridge, because it changes a setting
- * that is read only at the start.
+ * Find out whether a changed configuration needs a restart of the bridge, because it changes a
+ * setting that is read only at the start. The result names those options, as in "state, http".
  */
 #include <stdio.h>
 #include <string.h>
