@@ -1,6 +1,17 @@
 /* SPDX-License-Identifier: MIT */
-/* The health checks of this node, in the form of shm/monitor/health/list.h. The sampler checks the
- * segment, and this file adds what only the bridge knows. */
+/*
+ * The health checks of this node. The sampler thread checks the segment and the host, and this file
+ * adds what only the bridge knows: configurations that differ or are not committed, and the state
+ * of this node's membership.
+ *
+ * Each check adds entries to a list of problems (shm/monitor/health/list.h). Besides its
+ * description, an entry has a `cost`, which says what it means for mail, an `advice`, and a
+ * `command` that continues the advice. Its `node` is "" for the whole cluster, and NULL for this
+ * node.
+ *
+ * The checks run twice a second. Those that report a condition only after a while also keep, in the
+ * daemon, the time since which it holds (daemon_condition_has_lasted()).
+ */
 #include <limits.h>
 #include <string.h>
 #include <sys/stat.h>
@@ -17,12 +28,15 @@
 #include "shm/monitor/health/clock_jump.h"
 
 enum {
-    NO_SESSION_MS = 5000, /* an election takes less */
-    PUSH_MS = 6000,       /* a member that pushes its file has sent it three times by then */
+    NO_SESSION_MS = 5000,    /* an election takes less */
+    PUSH_MS = 6000,          /* a member that pushes its file has sent it three times by then */
+    CHANGES_TEXT_SIZE = 200, /* for the description of a pending change */
+    STATE_ERROR_SIZE = 1024,
 };
 
 /* ---- files ---- */
 
+/* An advice, which the command "slotshare reload" continues. */
 static const char keep_their_file[] =
     "to keep that file, run 'slotshare reload --all' there; or correct the file there, then";
 
@@ -33,7 +47,8 @@ static uint64_t config_digest_of_member(const struct daemon *daemon, const struc
 }
 
 /* Return whether it is this member that has the wrong file, and not this node. The right file is
- * the one that more members have, or else the committed one. */
+ * the one that more members have, or else the committed one, or else that with the lower digest.
+ * @param theirs  the digest of the member's configuration */
 static bool member_has_the_deviating_config(const struct daemon *daemon,
                                             const struct member *member, uint64_t theirs) {
     const uint64_t ours = daemon_latest_config(daemon)->digest;
@@ -53,7 +68,12 @@ static bool member_has_the_deviating_config(const struct daemon *daemon,
     if (lead > 0) {
         return true;
     }
-    if (lead != 0 || theirs == committed) {
+    if (lead != 0) {
+        return false;
+    }
+
+    /* Both files have equally many members. */
+    if (theirs == committed) {
         return false;
     }
     return ours == committed || ours < theirs;
@@ -62,8 +82,8 @@ static bool member_has_the_deviating_config(const struct daemon *daemon,
 static void add_config_mismatch_problem(const struct daemon *daemon, struct member *member,
                                         uint64_t theirs, struct problem_list *out) {
     const char *difference = daemon_describe_config_difference(daemon, member, theirs);
-    const char *version = daemon_version_mismatch_hint(daemon, member);
-    const bool compared = *difference != '\0';
+    const char *version_hint = daemon_version_mismatch_hint(daemon, member);
+    const bool is_difference_known = *difference != '\0';
     char cost[PROBLEM_PART_MAX];
     char advice[PROBLEM_PART_MAX];
     struct problem_facts facts = {.kind = "files-differ",
@@ -78,19 +98,20 @@ static void add_config_mismatch_problem(const struct daemon *daemon, struct memb
         advice, sizeof advice,
         "to update it, run 'slotshare reload --all' on %.64s; or correct its own file, then",
         daemon->conf->node);
-    if (compared && member->comparison.file == MEMBER_FILE_EDITED) {
+    if (is_difference_known && member->comparison.file == MEMBER_FILE_EDITED) {
         facts.advice = keep_their_file;
     }
 
-    (void)snprintf(cost, sizeof cost,
-                   "%s%s%sno limit can rise, and no override can end, on any host",
-                   compared ? "there: " : "", difference, compared ? "; " : "");
+    (void)snprintf(
+        cost, sizeof cost, "%s%s%sno limit can rise, and no override can end, on any host",
+        is_difference_known ? "there: " : "", difference, is_difference_known ? "; " : "");
     problem_add(out, &facts, "%s %s", member->name,
-                *version != '\0' ? version : "has another file");
+                *version_hint != '\0' ? version_hint : "has another file");
 }
 
-/* Members differ for a moment in each change, so wait for two sessions. */
-static void add_config_mismatch_problems(struct daemon *daemon, struct problem_list *out) {
+/* Track since when each member has had another configuration, and add a problem for those that
+ * have the wrong one. Members differ for a moment in each change, so wait for two sessions. */
+static void check_member_configs(struct daemon *daemon, struct problem_list *out) {
     daemon_each_member(daemon, member) {
         const uint64_t theirs = config_digest_of_member(daemon, member);
         const bool differs = theirs != 0 && theirs != daemon_latest_config(daemon)->digest;
@@ -102,6 +123,7 @@ static void add_config_mismatch_problems(struct daemon *daemon, struct problem_l
             (void)daemon_describe_config_difference(daemon, member, theirs);
         }
 
+        /* If its file is the same, it differs only in runtime changes. */
         const bool only_lags = member->comparison.file == MEMBER_FILE_SAME &&
                                *daemon_version_mismatch_hint(daemon, member) == '\0';
         const bool has_lasted = daemon_condition_has_lasted(daemon, differs, &member->differs_since,
@@ -129,7 +151,8 @@ static const struct member *find_member_with_other_file(struct daemon *daemon) {
     return NULL;
 }
 
-/* `slotshare join` stops waiting when this entry is about a member. */
+/* Add that this new node has no committed configuration yet. `slotshare join` stops waiting when
+ * this entry is about a member. */
 static void add_no_limits_problem(struct daemon *daemon, struct problem_list *out) {
     const struct member *other = find_member_with_other_file(daemon);
     const char *awaited = daemon->status.waits_for;
@@ -146,20 +169,20 @@ static void add_no_limits_problem(struct daemon *daemon, struct problem_list *ou
     problem_add(out, &facts, "mail is held back, because this new node has no limits yet");
 }
 
-/* Add a configuration that is not committed. */
-static void add_uncommitted_config_problem(struct daemon *daemon, struct problem_list *out) {
+/* Add a problem if this node has no limits yet, or a change has been pending for two sessions. */
+static void check_uncommitted_config(struct daemon *daemon, struct problem_list *out) {
     const struct configs *configs = &daemon->configs;
     const char *awaited = daemon->status.waits_for;
-    char changes[200];
+    char changes[CHANGES_TEXT_SIZE];
     char cost[PROBLEM_PART_MAX];
     struct problem_facts facts = {.kind = "pending", .node = "", .cost = cost};
-    const bool lasts =
+    const bool has_lasted =
         daemon_condition_has_lasted(daemon, configs->pending.conf != NULL,
                                     &daemon->shown.pending_since, 2 * daemon->timers.session);
 
     if (!daemon->serving) {
         add_no_limits_problem(daemon, out);
-    } else if (lasts) {
+    } else if (has_lasted) {
         conf_describe_differences(configs->committed.conf, configs->pending.conf, changes,
                                   sizeof changes);
         const char *effect = daemon->status.raises
@@ -175,15 +198,17 @@ static void add_uncommitted_config_problem(struct daemon *daemon, struct problem
 static void add_ineffective_override_problems(const struct status *status,
                                               struct problem_list *out) {
     for (size_t i = 0; i < status->overrides; i++) {
-        const char *problem = status->override[i].without_effect;
+        const char *reason = status->override[i].without_effect;
+
+        /* The field "of" names what the override applies to. */
         json_t *override_fields =
-            problem != NULL ? override_json(status->override[i].override) : NULL;
+            reason != NULL ? override_json(status->override[i].override) : NULL;
         const struct problem_facts facts = {
             .kind = "override-without-effect",
             .level = PROBLEM_WARNING,
             .node = "",
             .about = field_text(override_fields, "of"),
-            .cost = problem,
+            .cost = reason,
             .advice = "put the limit into the file, and clear the override"};
 
         if (override_fields != NULL) {
@@ -207,7 +232,8 @@ void daemon_describe_state_write_error(const struct daemon *daemon, char *out, s
     }
 }
 
-static void add_duplicate_member_problem(struct daemon *daemon, struct problem_list *out) {
+/* Add a problem, and log it now and then, if two machines use the name of the same member. */
+static void check_duplicate_member(struct daemon *daemon, struct problem_list *out) {
     struct net_duplicate_member twin;
 
     if (!net_find_duplicate_member(daemon->net, daemon->now, &twin)) {
@@ -232,7 +258,8 @@ static void add_duplicate_member_problem(struct daemon *daemon, struct problem_l
     }
 }
 
-/* Add this before the general problem of its kind, whose advice would not help. */
+/* Call this before problem_add_no_session(). Both problems are of one kind, and the general
+ * advice would not help a node that was removed. */
 static void add_problem_if_node_was_removed(const struct daemon *daemon, struct problem_list *out) {
     const struct conf *committed = daemon->configs.committed.conf;
     const struct problem_facts facts = {.kind = "no-session",
@@ -246,16 +273,17 @@ static void add_problem_if_node_was_removed(const struct daemon *daemon, struct 
     }
 }
 
-/* slotshare-enroll sets the time of its directory whenever the CA host has answered. */
+/* slotshare-enroll sets the modification time of the directory `enrollment` whenever the CA host
+ * has answered. Add a problem if that was at least a day ago. */
 static void add_problem_if_ca_host_is_silent(const struct daemon *daemon,
                                              struct problem_list *out) {
     char path[PATH_MAX];
-    struct stat status;
+    struct stat enrollment;
     const char *slash = strrchr(daemon->config_path, '/');
     const int directory_length = slash != NULL ? (int)(slash + 1 - daemon->config_path) : 0;
 
     (void)snprintf(path, sizeof path, "%.*senrollment", directory_length, daemon->config_path);
-    if (stat(path, &status) != 0 || time(NULL) - status.st_mtime < WALL_DAY_S) {
+    if (stat(path, &enrollment) != 0 || time(NULL) - enrollment.st_mtime < WALL_DAY_S) {
         return;
     }
 
@@ -263,7 +291,7 @@ static void add_problem_if_ca_host_is_silent(const struct daemon *daemon,
         .kind = "certificate",
         .about = "CA host",
         .level = PROBLEM_WARNING,
-        .since = status.st_mtime,
+        .since = enrollment.st_mtime,
         .cost = "no certificate is renewed or revoked",
         .advice = "if that host is gone, run 'slotshare init --new-ca' on one member; otherwise "
                   "restart slotshare-enroll here and there, and test with",
@@ -271,7 +299,7 @@ static void add_problem_if_ca_host_is_silent(const struct daemon *daemon,
     problem_add(out, &facts, "no contact with the CA host");
 }
 
-/* The limits follow the time that most members have (update_majority_clock()). Add a problem if
+/* The limits follow the time that most members have (see usage_gossip.c). Add a problem if
  * this host's clock differs from that. */
 static void add_problem_if_clock_differs(const struct daemon *daemon, struct problem_list *out) {
     static const struct problem_facts alone = {.advice = "if the clock is right, this ends with",
@@ -279,14 +307,14 @@ static void add_problem_if_clock_differs(const struct daemon *daemon, struct pro
     static const struct problem_facts among_others = {
         .advice = "they follow the clock of most members, so set the clocks that are wrong"};
     const struct conf *conf = daemon->configs.committed.conf;
-    const int64_t clock = wall_clock_offset(daemon->now);
-    const int64_t limits_clock = daemon->changes.clock_offset;
+    const int64_t own_offset = wall_clock_offset(daemon->now);
+    const int64_t limits_offset = daemon->changes.clock_offset; /* 0: not known yet */
 
-    if (conf == NULL || limits_clock == 0 || wall_clocks_agree(clock, limits_clock)) {
+    if (conf == NULL || limits_offset == 0 || wall_clocks_agree(own_offset, limits_offset)) {
         return;
     }
 
-    problem_add_clock_jump(out, conf, clock - limits_clock,
+    problem_add_clock_jump(out, conf, own_offset - limits_offset,
                            conf->members == 1 ? &alone : &among_others);
 }
 
@@ -305,9 +333,10 @@ static bool lacks_session(const struct daemon *daemon) {
            !conf_node_is_drained(&daemon->changes.now, daemon->conf->node);
 }
 
-static void add_membership_problems(struct daemon *daemon, struct problem_list *out) {
-    char error[1024];
-    const struct problem_facts state = {.kind = "state", .level = PROBLEM_CRITICAL, .cost = error};
+static void check_membership(struct daemon *daemon, struct problem_list *out) {
+    char error[STATE_ERROR_SIZE];
+    const struct problem_facts state_facts = {
+        .kind = "state", .level = PROBLEM_CRITICAL, .cost = error};
     const bool no_session = lacks_session(daemon);
 
     add_problem_if_node_was_removed(daemon, out);
@@ -318,37 +347,41 @@ static void add_membership_problems(struct daemon *daemon, struct problem_list *
 
     daemon_describe_state_write_error(daemon, error, sizeof error);
     if (*error != '\0') {
-        problem_add(out, &state, "its state cannot be stored");
+        problem_add(out, &state_facts, "its state cannot be stored");
     }
 
-    add_config_mismatch_problems(daemon, out);
-    add_uncommitted_config_problem(daemon, out);
+    check_member_configs(daemon, out);
+    check_uncommitted_config(daemon, out);
     add_ineffective_override_problems(&daemon->status, out);
-    add_duplicate_member_problem(daemon, out);
+    check_duplicate_member(daemon, out);
     add_problem_if_ca_host_is_silent(daemon, out);
     add_problem_if_clock_differs(daemon, out);
     problem_add_if_certificates_expire(out, net_certificates_expiry(daemon->net));
 }
 
 void health_check_local(struct daemon *daemon, struct problem_list *out) {
-    char command[PROBLEM_PART_MAX];
-    const struct problem_facts refused = {.kind = "file-refused",
-                                          .level = PROBLEM_WARNING,
-                                          .cost = daemon->last_good.refused,
-                                          .advice = "the last good one applies; when it is right",
-                                          .command = daemon->conf->clustered ? "slotshare reload"
-                                                                             : command};
+    char reload_command[PROBLEM_PART_MAX];
+    const struct problem_facts refused_facts = {
+        .kind = "file-refused",
+        .level = PROBLEM_WARNING,
+        .cost = daemon->last_good.refused,
+        .advice = "the last good one applies; when it is right",
+        .command = daemon->conf->clustered ? "slotshare reload" : reload_command};
 
-    problem_write_reload_command(daemon->config_path, command);
+    problem_write_reload_command(daemon->config_path, reload_command);
     problem_list_init(out, daemon->conf->clustered ? daemon->conf->node : "");
     sampler_get_problems(daemon->sampler, out);
     daemon_health_add_quota_problems(daemon, out);
+
+    /* If the bridge has refused the file, report that instead of the sampler's entry for an
+     * edited file. */
     if (daemon->last_good.refused[0] != '\0') {
-        problem_remove(out, problem_list_find(out, refused.kind, NULL, PROBLEM_EDITED));
-        problem_add(out, &refused, "the file is not loaded");
+        problem_remove(out, problem_list_find(out, refused_facts.kind, NULL, PROBLEM_EDITED));
+        problem_add(out, &refused_facts, "the file is not loaded");
     }
+
     if (daemon->conf->clustered) {
-        add_membership_problems(daemon, out);
+        check_membership(daemon, out);
     }
     health_check_table_capacity(daemon, out);
 }

@@ -1,6 +1,16 @@
 /* SPDX-License-Identifier: MIT */
-/* Say what of a quota cannot be used although it was not sent, why, and until when: parts that are
- * set aside, and usage that is only assumed. */
+/*
+ * The health checks for quotas, which are rate limits with long windows. They report what of a
+ * quota cannot be used although it was not sent, why, and until when. There are two causes:
+ *
+ * - Usage is assumed. After a crash or a lost state, or when it takes over from another node, this
+ *   node does not know exactly what was sent, so it counts an upper bound.
+ * - A part is set aside. When the members change, the part of a node is quarantined, because mail
+ *   that was sent with it may still count. After a boot, the same goes for this node's reserve.
+ *
+ * Both end at the latest when that mail has left the window. An operator who knows the real usage
+ * can state it with `slotshare quota set-used`. Times are on the clock of daemon->now, in ms.
+ */
 #include <linux/magic.h>
 #include <sys/vfs.h>
 #include <time.h>
@@ -9,7 +19,11 @@
 #include "bridge/daemon/status/health_quota.h"
 #include "conf/cluster/windows.h"
 
-enum { SETTLE_MS = 60000 }; /* a part that is set aside for less is not worth a warning */
+enum {
+    SETTLE_MS = 60000, /* a part that is set aside for less is not worth a warning */
+    MINUTE_S = 60,
+    EXAMPLE_WORDS_SIZE = 64, /* for the words and numbers around the name of a counter */
+};
 
 static const char state_the_usage[] =
     "if you know how much of a quota is used, state it: slotshare quota set-used COUNTER NUMBER";
@@ -20,24 +34,36 @@ static const char state_or_drop_the_usage[] =
 int64_t daemon_quota_expiry_time(uint64_t left_ms) {
     const int64_t end = (int64_t)time(NULL) + (int64_t)(left_ms / 1000);
 
-    return end / 60 * 60 + 60;
+    return end / MINUTE_S * MINUTE_S + MINUTE_S;
 }
 
 static struct short_text format_time_after_ms(uint64_t ms) {
     return text_utc_time(daemon_quota_expiry_time(ms));
 }
 
-/* All members know these parts, so the entries are of the cluster. */
+/* Return whether a quarantine has outlasted the short windows, and this node's report of its usage
+ * can omit any counter. */
+static bool own_report_prolongs_quarantine(const struct daemon *daemon,
+                                           const struct core_quarantine_age *ages) {
+    return ages->changed > SETTLE_MS + conf_padded_window_ms(CONF_SECONDS_STORED) &&
+           daemon->quota_report.omits == CORE_OMITS_ANY;
+}
+
+/* Add a problem for each quarantined part whose usage will stay unknown for a while. All members
+ * know these parts, so the entries are of the cluster, and not of this node. */
 static void add_quarantined_quota_problems(const struct daemon *daemon, struct problem_list *out) {
     const struct conf *committed = daemon->configs.committed.conf;
-    const uint64_t window = conf_padded_window_ms(conf_longest_rate_windows(committed).longest);
+    const uint64_t window_ms = conf_padded_window_ms(conf_longest_rate_windows(committed).longest);
     struct core_notes notes;
     char cost[PROBLEM_PART_MAX];
 
     core_notes(daemon->core, daemon->now, &notes);
     for (uint32_t i = 0; i < notes.quarantined && i < committed->quarantined_count; i++) {
+        /* `changed` is the time since the part changed hands, and `uncounted` the time since its
+         * node could send mail that no member counts. `bound` limits that mail; 0: it is unknown.
+         */
         const struct core_quarantine_age *ages = &notes.quarantine_age[i];
-        const bool unbounded = ages->uncounted < window && ages->bound == 0;
+        const bool is_unbounded = ages->uncounted < window_ms && ages->bound == 0;
         const struct problem_facts facts = {.kind = "quota-set-aside",
                                             .advice = state_the_usage,
                                             .level = PROBLEM_WARNING,
@@ -46,22 +72,23 @@ static void add_quarantined_quota_problems(const struct daemon *daemon, struct p
                                             .cost = cost};
 
         const bool has_just_begun = ages->changed < 2 * (uint64_t)daemon->timers.session;
-        const bool ends_soon = ages->changed + SETTLE_MS >= window;
+        const bool ends_soon = ages->changed + SETTLE_MS >= window_ms;
         if (has_just_begun || ends_soon) {
             continue;
         }
-        if (ages->uncounted < window) {
+
+        if (ages->uncounted < window_ms) {
             (void)snprintf(
                 cost, sizeof cost,
                 "it has not handed over what it had sent, so that is unknown until %s%s; "
                 "a limit with a shorter window is free earlier",
-                format_time_after_ms(window - ages->uncounted).text,
-                unbounded ? ", and can be all of each quota" : "");
-        } else if (ages->changed > SETTLE_MS + conf_padded_window_ms(CONF_SECONDS_STORED) &&
-                   daemon->quota_report.omits == CORE_OMITS_ANY) {
+                format_time_after_ms(window_ms - ages->uncounted).text,
+                is_unbounded ? ", and can be all of each quota" : "");
+        } else if (own_report_prolongs_quarantine(daemon, ages)) {
             (void)snprintf(cost, sizeof cost,
                            "%s cannot report all that it has sent, so that lasts until %s at most",
-                           daemon->conf->node, format_time_after_ms(window - ages->changed).text);
+                           daemon->conf->node,
+                           format_time_after_ms(window_ms - ages->changed).text);
         } else {
             continue;
         }
@@ -70,23 +97,27 @@ static void add_quarantined_quota_problems(const struct daemon *daemon, struct p
     }
 }
 
-/* Add that usage of this cause is only assumed, with one counter as an example.
- * @param end  if counters that are not in use yet will get such usage, too: until when; otherwise 0
- */
+/* Add a problem if usage is assumed for this cause, with one counter as an example.
+ * @param end  until when counters that are not in use yet will get such usage, too; 0: they will
+ * not */
 static void add_assumed_usage_problem(struct daemon *daemon, enum control_cause cause, int64_t end,
                                       struct problem_list *out) {
     static const struct {
-        const char *about, *what, *each;
-    } texts[] = {[CONTROL_CAUSE_BOOT] = {"crash", "it has crashed, so quotas are a little lower",
-                                         "up to 2% of each quota"},
-                 [CONTROL_CAUSE_STATE] = {"state", "its state was lost",
-                                          "all that it could have sent under each quota"},
-                 [CONTROL_CAUSE_INHERITED] = {"inherited",
-                                              "it has taken over the quotas of another node",
-                                              "what that node may have sent"}};
+        const char *about, *description, *amount;
+    } texts[] = {
+        [CONTROL_CAUSE_BOOT] = {.about = "crash",
+                                .description = "it has crashed, so quotas are a little lower",
+                                .amount = "up to 2% of each quota"},
+        [CONTROL_CAUSE_STATE] = {.about = "state",
+                                 .description = "its state was lost",
+                                 .amount = "all that it could have sent under each quota"},
+        [CONTROL_CAUSE_INHERITED] = {.about = "inherited",
+                                     .description = "it has taken over the quotas of another node",
+                                     .amount = "what that node may have sent"},
+    };
     const bool is_lost_state = cause == CONTROL_CAUSE_STATE;
     struct control_counter longest = {.in_use = 0};
-    char example[SLOTSHARE_COUNTER_MAX + 64] = "";
+    char example[SLOTSHARE_COUNTER_MAX + EXAMPLE_WORDS_SIZE] = "";
     char cost[PROBLEM_PART_MAX + sizeof example];
     const struct problem_facts facts = {
         .kind = "quota-assumed",
@@ -103,38 +134,57 @@ static void add_assumed_usage_problem(struct daemon *daemon, enum control_cause 
     }
     if (left_ms > 0) {
         (void)snprintf(cost, sizeof cost, "until %s at most, %s is assumed to be sent%s",
-                       format_time_after_ms(left_ms).text, texts[cause].each, example);
-        problem_add(out, &facts, "%s", texts[cause].what);
+                       format_time_after_ms(left_ms).text, texts[cause].amount, example);
+        problem_add(out, &facts, "%s", texts[cause].description);
     }
 }
 
-static void add_assumed_usage_problems(struct daemon *daemon, int64_t window,
-                                       struct problem_list *out) {
-    const struct control_assumed *assumed = &daemon->checkpoint.assumed;
-    const int64_t up_to = conf_padded_window_ms(assumed->base_shares_up_to);
-    int64_t lost_end = 0;
+/* Return whether an operator has stated the usage of every quota after this time. */
+static bool is_stated_since(const struct daemon *daemon, int64_t since) {
+    return stated_usage_covers_all_quotas(daemon, since, /* released = */ false);
+}
 
-    if (assumed->base_shares &&
-        !stated_usage_covers_all_quotas(daemon, assumed->base_shares_since, false)) {
-        const int64_t duration = up_to != 0 ? MIN(up_to, window) : window;
-        lost_end = assumed->base_shares_since + duration;
+/* Return until when the base share counts as used, because the state was lost; 0: it does not. */
+static int64_t end_of_usage_assumed_for_lost_state(const struct daemon *daemon, int64_t window_ms) {
+    const struct control_assumed *assumed = &daemon->checkpoint.assumed;
+    const int64_t up_to_ms = conf_padded_window_ms(assumed->base_shares_up_to); /* 0: any window */
+
+    if (!assumed->base_shares || is_stated_since(daemon, assumed->base_shares_since)) {
+        return 0;
     }
 
-    add_assumed_usage_problem(daemon, CONTROL_CAUSE_STATE, lost_end, out);
+    const int64_t duration_ms = up_to_ms != 0 ? MIN(up_to_ms, window_ms) : window_ms;
+    return assumed->base_shares_since + duration_ms;
+}
 
-    /* The list has the newest crash first, so that one is seen last, and decides. */
-    int64_t crash_end = 0;
-    for (uint32_t i = assumed->crashes; i-- > 0;) {
+/* Return until when usage is assumed because of a crash of this host; 0: none is. */
+static int64_t end_of_usage_assumed_for_crash(const struct daemon *daemon, int64_t window_ms) {
+    const struct control_assumed *assumed = &daemon->checkpoint.assumed;
+    int64_t end = 0;
+
+    /* The list has the newest crash first. Go backwards, so that the newest one decides. */
+    uint32_t i = assumed->crashes;
+    while (i > 0) {
+        i--;
         const struct control_crash *crash = &assumed->crash[i];
-        if (crash->kind != CONTROL_CRASH_INHERITED &&
-            !stated_usage_covers_all_quotas(daemon, crash->since, false)) {
-            crash_end = crash->since + window;
+        if (crash->kind != CONTROL_CRASH_INHERITED && !is_stated_since(daemon, crash->since)) {
+            end = crash->since + window_ms;
         }
     }
+    return end;
+}
 
+/* Add a problem for each cause of assumed usage.
+ * @param window_ms  the longest window of all rate limits */
+static void add_assumed_usage_problems(struct daemon *daemon, int64_t window_ms,
+                                       struct problem_list *out) {
+    const int64_t lost_state_end = end_of_usage_assumed_for_lost_state(daemon, window_ms);
+    add_assumed_usage_problem(daemon, CONTROL_CAUSE_STATE, lost_state_end, out);
+
+    const int64_t crash_end = end_of_usage_assumed_for_crash(daemon, window_ms);
     add_assumed_usage_problem(daemon, CONTROL_CAUSE_BOOT, crash_end, out);
 
-    add_assumed_usage_problem(daemon, CONTROL_CAUSE_INHERITED, 0, out);
+    add_assumed_usage_problem(daemon, CONTROL_CAUSE_INHERITED, /* end = */ 0, out);
 }
 
 static bool holds_shares_of_quotas(const struct conf *conf) {
@@ -175,6 +225,7 @@ static void add_quota_unknown_after_boot_problem(const struct daemon *daemon,
     problem_add(out, &facts, "its reserves of quotas are set aside");
 }
 
+/* Add a problem, and log it once, if the state directory is on tmpfs or ramfs. */
 static void add_volatile_state_problem(struct daemon *daemon, struct problem_list *out) {
     const struct problem_facts facts = {
         .kind = "state-in-memory",
@@ -202,7 +253,7 @@ void daemon_health_add_quota_problems(struct daemon *daemon, struct problem_list
     const struct checkpoint *checkpoint = &daemon->checkpoint;
 
     if (!daemon->serving || checkpoint->window == 0) {
-        return;
+        return; /* there are no limits yet, or none whose usage is stored */
     }
 
     const struct ruleset rules = control_rules(daemon->control);
@@ -221,7 +272,8 @@ void daemon_health_add_quota_problems(struct daemon *daemon, struct problem_list
     if (daemon->conf->clustered) {
         add_quota_unknown_after_boot_problem(daemon, out);
     }
-    if (daemon->conf->clustered && !stated_usage_covers_all_quotas(daemon, INT64_MIN, true)) {
+    if (daemon->conf->clustered &&
+        !stated_usage_covers_all_quotas(daemon, /* since = */ INT64_MIN, /* released = */ true)) {
         add_quarantined_quota_problems(daemon, out);
     }
 }

@@ -5,6 +5,7 @@
 
 /** Add the parts of quotas that are quarantined or only assumed to be used. */
 void daemon_health_add_quota_problems(struct daemon *daemon, struct problem_list *out);
-/** Return when such a part ends, in seconds since 1970. It is rounded up to a minute, so that what
- * is shown does not change with each second. */
+
+/** Return the time `left_ms` from now, in seconds since 1970, to show when such a part ends. It is
+ * rounded up to a minute, so that what is shown does not change with each second. */
 int64_t daemon_quota_expiry_time(uint64_t left_ms);

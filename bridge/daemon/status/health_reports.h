@@ -3,12 +3,18 @@
 /**
  * Health reports, which the bridges gossip so that each can show the problems of the whole cluster.
  *
- * A report is a JSON object: "trouble", the problems of the node; "unheard", the members from which
- * it receives nothing, each with "url", "ms" of silence, "since", and "never"; "session",
- * "connections" and "wants"; and since 0.4.0 "mail", the reports of its holders. A message has
- * reports by the names of their nodes: that of the sender, and those that a member misses because a
- * link is cut. So all nodes judge from the same reports. Their contents are not trusted, and only
- * this file reads them.
+ * A report is a JSON object with these fields:
+ *
+ *     trouble      the problems of the node
+ *     unheard      by name, the members from which it receives nothing, as in struct silence
+ *     session      whether it has a session with the coordinator
+ *     connections  its open connections
+ *     wants        its demand for connections
+ *     mail         since 0.4.0, the reports of the services that hold slots for its mail servers
+ *
+ * A message has reports by the names of their nodes: that of the sender, and those that a member
+ * misses because a link is cut. So all nodes judge from the same reports. Their contents are not
+ * trusted, and only this file reads them.
  *
  * "mail" is large and seldom changes. So a report has its hash, "mail_id", and omits the text if
  * that was sent before. "has_mail" says that a node has the text for each id that it receives.

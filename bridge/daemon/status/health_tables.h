@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
+/** The health checks for tables that are nearly full. */
 #include "bridge/daemon/internal.h"
 
 /** Add the tables of the bridge that are nearly full. Then log all such tables in the list, which
