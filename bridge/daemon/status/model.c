@@ -1,6 +1,13 @@
 /* SPDX-License-Identifier: MIT */
-/* Fill the status model from the protocol core, the usage table and the health reports: the state
- * of each member, and the overrides and throttles that have not ended. */
+/*
+ * Fill the status model from the protocol core, the usage table and the health reports: the state
+ * of each member, and the overrides and throttles that have not ended.
+ *
+ * A member is seen in two ways. Its `contact` is what this node itself receives from it. Its
+ * `condition` follows from the health reports of all nodes, so that they all show the same: a
+ * member is down only if none of them receives from it. Only the listed members get a condition,
+ * which are this node and those of the committed configuration.
+ */
 #include "bridge/daemon/status/model.h"
 
 #include <stdlib.h>
@@ -10,6 +17,8 @@
 #include "bridge/daemon/config/propose.h"
 #include "bridge/daemon/internal.h"
 #include "bridge/daemon/status/health_reports.h"
+
+enum { UNKNOWN = -1 }; /* in place of a number of slots */
 
 /* ---- members, as this node sees them ---- */
 
@@ -39,7 +48,7 @@ static void fill_member_status(const struct daemon *daemon, struct member *membe
         conf_member_find(daemon->configs.committed.conf, member->name);
 
     *out = (struct member_status){
-        .member = member, .witness = entry != NULL && entry->witness, .usage.share = -1};
+        .member = member, .witness = entry != NULL && entry->witness, .usage.share = UNKNOWN};
     out->role = role_of_member(daemon, member, out->witness);
 
     (void)core_member_state(daemon->core, member->hash, &out->protocol);
@@ -95,18 +104,21 @@ static struct silence best_reported_silence(const struct status *status,
     return best;
 }
 
+/* Set the fields of a member that follow from the reports of all nodes. */
 static void classify_member_health(const struct daemon *daemon, struct member_status *out) {
     const struct member *member = out->member;
-    struct reported_usage usage = {out->session, out->usage.in_use, out->usage.wants};
+    struct reported_usage usage = {
+        .session = out->session, .connections = out->usage.in_use, .wants = out->usage.wants};
 
     if (!any_node_receives_from_member(&daemon->status, member)) {
         out->condition = CONDITION_DOWN;
         out->silence = best_reported_silence(&daemon->status, member);
-        out->wants = -1;
-        out->connections = -1;
+        out->wants = UNKNOWN;
+        out->connections = UNKNOWN;
         return;
     }
 
+    /* Prefer what the member reports to what this node has summed up. */
     health_reports_usage_of(member, &usage);
     if (conf_node_is_drained(&daemon->changes.now, member->name)) {
         out->condition = CONDITION_DRAINED;
@@ -130,7 +142,7 @@ static int compare_members_by_name(const void *one, const void *other) {
 void status_classify_members(struct daemon *daemon) {
     struct status *status = &daemon->status;
     const struct member *self = daemon_member(daemon, daemon->self);
-    size_t up = 0;
+    size_t not_down = 0;
 
     status->listed_count = 0;
     if (self == NULL || self->report == NULL) {
@@ -138,7 +150,8 @@ void status_classify_members(struct daemon *daemon) {
     }
 
     status_each_member(status, each) {
-        if (each->member->position >= 0 || each->member->self) {
+        const bool is_committed = each->member->position >= 0;
+        if (is_committed || each->member->self) {
             status->listed[status->listed_count++] = each;
         }
     }
@@ -147,17 +160,19 @@ void status_classify_members(struct daemon *daemon) {
           compare_members_by_name);
 
     for (size_t i = 0; i < status->listed_count; i++) {
+        /* This is status->listed[i], without its const. */
         struct member_status *each = &status->member[status->listed[i] - status->member];
         classify_member_health(daemon, each);
         if (each->condition != CONDITION_DOWN) {
-            up++;
+            not_down++;
         }
     }
-    status->majority = 2 * up > status->listed_count;
+    status->majority = 2 * not_down > status->listed_count;
 }
 
 /* ---- overrides ---- */
 
+/* Append the overrides of the runtime changes that have not ended to status->override. */
 static void list_overrides(struct daemon *daemon) {
     struct status *status = &daemon->status;
     const struct conf *committed = daemon->configs.committed.conf;
@@ -181,14 +196,16 @@ static void list_overrides(struct daemon *daemon) {
     }
 }
 
+/* Append the throttles of the segment that have an effect to status->override. The entries point
+ * to copies in status->throttle. */
 static void list_throttles(struct daemon *daemon) {
     struct status *status = &daemon->status;
     struct conf_override *copy = status->throttle;
     struct throttle_entry found;
-    uint32_t next = 0;
+    uint32_t cursor = 0;
 
     while (copy < status->throttle + THROTTLES_MAX &&
-           control_next_throttle(daemon->control, &next, &found)) {
+           control_next_throttle(daemon->control, &cursor, &found)) {
         const int32_t limit = control_counter_limit(daemon->control, found.override.counter);
         if (throttle_is_effective(&found.override, limit)) {
             *copy = found.override;
@@ -209,7 +226,8 @@ void status_refresh(struct daemon *daemon) {
     status->overrides = 0;
     status->members = 0;
     daemon_each_member(daemon, member) {
-        fill_member_status(daemon, member, &status->member[status->members++]);
+        struct member_status *entry = &status->member[status->members++];
+        fill_member_status(daemon, member, entry);
     }
 
     status_classify_members(daemon);

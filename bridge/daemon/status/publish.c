@@ -1,6 +1,13 @@
 /* SPDX-License-Identifier: MIT */
-/* Run the health checks, and publish the status model: to the members as a report, to the sampler
- * for the history, and to other processes as the status file (shm/monitor/status_file.h). */
+/*
+ * Run the health checks, and publish the status model (model.h): to the members as a health report,
+ * to the sampler for the history, and to other processes as the status file
+ * (shm/monitor/status_file.h).
+ *
+ * There are two lists of problems. status->local has those of this node, and goes into its report.
+ * status->problems has those of the whole cluster, from all reports. A node that lists no members,
+ * such as a single host, has its own problems in both.
+ */
 #include <string.h>
 
 #include "bridge/daemon/base/members.h"
@@ -18,22 +25,30 @@ static json_t *member_json(const struct status *status, const struct member_stat
                                          [CONDITION_NO_SESSION] = "no session",
                                          [CONDITION_DRAINED] = "drained",
                                          [CONDITION_DOWN] = "down"};
-    json_t *unheard = json_array();
 
+    /* List the members from which it receives nothing. If it is down, the list stays empty. */
+    json_t *unheard = json_array();
     for (size_t i = 0; node->condition != CONDITION_DOWN && i < status->listed_count; i++) {
         const struct member *other = status->listed[i]->member;
         if (health_reports_silence(node->member, other).lasts) {
             (void)json_array_append_new(unheard, text_to_json_string(other->name));
         }
     }
-    return json_pack("{s:o, s:s, s:I, s:s, s:I, s:I, s:o}", "name",
-                     text_to_json_string(node->member->name), "state", states[node->condition],
-                     "since", (json_int_t)node->silence.since, "role", node->role, "connections",
-                     (json_int_t)node->connections, "wants", (json_int_t)node->wants, "unheard",
-                     unheard);
+
+    /* clang-format off */
+    return json_pack("{s:o, s:s, s:I, s:s, s:I, s:I, s:o}",
+                     "name", text_to_json_string(node->member->name),
+                     "state", states[node->condition],
+                     "since", (json_int_t)node->silence.since,
+                     "role", node->role,
+                     "connections", (json_int_t)node->connections,
+                     "wants", (json_int_t)node->wants,
+                     "unheard", unheard);
+    /* clang-format on */
 }
 
-/* Replace the file if its contents have changed. */
+/* Replace the status file if its contents have changed, or if the last attempt has failed.
+ * @param mail  the table of mail, which stays the caller's; NULL: none */
 static void write_status_file(struct daemon *daemon, json_t *mail) {
     const struct status *status = &daemon->status;
     json_t *nodes = status->listed_count > 0 ? json_array() : NULL;
@@ -42,9 +57,15 @@ static void write_status_file(struct daemon *daemon, json_t *mail) {
         (void)json_array_append_new(nodes, member_json(status, status->listed[i]));
     }
 
-    json_t *file =
-        json_pack("{s:o, s:o*, s:O*}", "trouble", problems_to_json_array(&status->problems, false),
-                  "cluster", nodes, "mail", mail);
+    /* With a '*', a key whose value is NULL is left out. */
+    /* clang-format off */
+    json_t *file = json_pack("{s:o, s:o*, s:O*}",
+                             "trouble", problems_to_json_array(&status->problems,
+                                                               /* lines = */ false),
+                             "cluster", nodes,
+                             "mail", mail);
+    /* clang-format on */
+
     if (!json_equal(file, daemon->published)) {
         const bool written = status_file_publish(control_segment_path(daemon->control), file,
                                                  &daemon->status_file_fd) == 0;
@@ -56,7 +77,8 @@ static void write_status_file(struct daemon *daemon, json_t *mail) {
 
 /* ---- problems ---- */
 
-/* Give each new problem the present time, and each old one the time that it had. */
+/* Give each new problem the present time, and each old one the time that it had in `before`.
+ * Notes, problems of certificates, and those that have a time already stay as they are. */
 static void set_problem_start_times(struct problem_list *problems,
                                     const struct problem_list *before) {
     for (struct problem *row = problems->row; row < problems->row + problems->count; row++) {
@@ -74,6 +96,7 @@ static void set_problem_start_times(struct problem_list *problems,
     }
 }
 
+/* Log each problem of the kind PROBLEM_FLOOD that the previous list of the cluster did not have. */
 static void log_new_floods(struct daemon *daemon, const struct problem_list *problems) {
     for (const struct problem *row = problems->row; row < problems->row + problems->count; row++) {
         if (strcmp(row->kind, PROBLEM_FLOOD) == 0 &&

@@ -25,13 +25,15 @@ struct sampler_options {
 /** Start the thread, which runs until the process ends. @return NULL: no memory, or no thread */
 struct sampler *sampler_start(const struct sampler_options *options);
 
-/** Replace the entries of a list by the problems that the last pass has found. sampler: NULL: do
- * nothing */
+/** Replace the entries of a list by the problems that the last pass has found.
+ * @param sampler  NULL: do nothing */
 void sampler_get_problems(struct sampler *sampler, struct problem_list *out);
 
-/** Replace reports by those of this host's holders.
- * @return false: those have not changed since the last call, or sampler is NULL */
+/** Move the reports of the services that hold slots on this host to *out, and free its old ones.
+ * @return false: the reports have not changed since the last call, or sampler is NULL */
 bool sampler_take_mail_reports(struct sampler *sampler, struct mail_reports *out);
 
-/** Tell the history for which limits mail waits on any node. sampler: NULL: do nothing */
+/** Pass the cluster's problems on to the history, which learns from them for which limits mail
+ * waits on any node.
+ * @param sampler  NULL: do nothing */
 void sampler_set_cluster_problems(struct sampler *sampler, const struct problem_list *problems);

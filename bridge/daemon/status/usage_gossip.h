@@ -3,7 +3,10 @@
 /** Gossip this node's usage, so that each node can show the totals of the cluster. */
 #include "bridge/daemon/internal.h"
 
-/** Send what is in use here, and update the sums over all members. */
+/** Do one step of sending what is in use here, and of updating the sums over all members. Call this
+ * again at the time that it sets in daemon->next.totals. */
 void daemon_gossip_and_sum_usage(struct daemon *daemon);
+
+/** Store the usage, the health reports, the time and the release that a member has sent. */
 void daemon_usage_receive(struct daemon *daemon, struct member *member,
                           const struct wire_totals *message);

@@ -12,4 +12,5 @@
 /** Call this ten times a second. */
 void worker_mail_tick(struct daemon *daemon);
 
+/** Remove the report, if this process has published one. */
 void worker_mail_withdraw_report(void);
