@@ -1,6 +1,16 @@
 /* SPDX-License-Identifier: MIT */
-/* The usage that a host assumes because it does not know what it has sent, after a crash or with a
- * lost state. It decides whether workers may use a quota that has no line in the checkpoint yet. */
+/*
+ * Keep track of the usage that a host *assumes*, because it does not know what it has sent.
+ *
+ * struct control_assumed lists the *faults* that cause this:
+ * - After a crash, workers may have used the allowance of any quota that had no line in the
+ *   checkpoint (an *unlisted* quota).
+ * - After a lost state, the host may have used its whole base share of every quota.
+ *
+ * A fault counts until it has left a quota's window, or until an operator has stated the true usage
+ * (stated_usage.h). From the faults, this file also derives the *terms* on which workers may begin
+ * an unlisted quota without waiting for the bridge (struct rate_unlisted).
+ */
 #include <stdio.h>
 
 #include "base/macros.h"
@@ -35,6 +45,7 @@ bool checkpoint_assumes_base_shares(const struct daemon *daemon) {
     return (int64_t)daemon->now < assumed->base_shares_since + conf_padded_window_ms(longest_s);
 }
 
+/* Return the nodes that have a part of the quotas, including the quarantined ones. */
 static struct share_holders quota_holders(const struct conf *conf) {
     struct share_holders holders = {.count = 0};
     uint64_t quarantined[CONF_MEMBERS_MAX];
@@ -78,7 +89,11 @@ static bool whole_limit_was_stated_since(const struct daemon *daemon, int64_t si
     const struct conf *conf =
         daemon->conf->clustered ? daemon->configs.committed.conf : daemon->conf;
 
-    for (size_t i = 0; assumed->statements > 0 && conf != NULL && i < conf->limits; i++) {
+    if (conf == NULL) {
+        return false;
+    }
+
+    for (size_t i = 0; assumed->statements > 0 && i < conf->limits; i++) {
         char name[SLOTSHARE_COUNTER_MAX + 1];
         (void)snprintf(name, sizeof name, "limit:%s", conf->limit[i].binding);
         if (control_usage_was_stated_since(assumed, name, since)) {
@@ -96,22 +111,26 @@ void checkpoint_allow_use_of_unstored_quotas(struct daemon *daemon) {
     const int64_t window_start = now - conf_padded_window_ms(checkpoint->longest_window);
     struct rate_unlisted terms = {.until = daemon->now + UNLISTED_MS};
 
-    /* Forget the faults and statements that are too old to count in any window. Both lists have
+    /* `clean_since` becomes the time after which there was no fault. It starts where the longest
+     * possible window begins. Forget the crashes and statements from before that; both lists have
      * their oldest entry last. */
-    int64_t since = now - max_window_ms;
-    while (assumed->crashes > 0 && assumed->crash[assumed->crashes - 1].since <= since) {
+    int64_t clean_since = now - max_window_ms;
+    while (assumed->crashes > 0 && assumed->crash[assumed->crashes - 1].since <= clean_since) {
         assumed->crashes--;
     }
-    while (assumed->statements > 0 && assumed->statement[assumed->statements - 1].since <= since) {
+    while (assumed->statements > 0 &&
+           assumed->statement[assumed->statements - 1].since <= clean_since) {
         assumed->statements--;
     }
+
+    /* Forget a lost state when it has left the longest window under which it counts. */
     const uint32_t up_to = assumed->base_shares_up_to;
     assumed->base_shares =
-        assumed->base_shares &&
-        assumed->base_shares_since > (up_to != 0 ? now - conf_padded_window_ms(up_to) : since);
+        assumed->base_shares && assumed->base_shares_since >
+                                    (up_to != 0 ? now - conf_padded_window_ms(up_to) : clean_since);
 
-    /* Count the crashes within the longest window. If this number is 0, a quota whose window
-     * reaches back to a fault waits for the bridge. */
+    /* Count the crashes within the longest window that is configured. If this number is 0, a quota
+     * whose window reaches back to a fault waits for the bridge. */
     while (terms.crashes < assumed->crashes && assumed->crash[terms.crashes].since > window_start) {
         terms.crashes++;
     }
@@ -120,13 +139,15 @@ void checkpoint_allow_use_of_unstored_quotas(struct daemon *daemon) {
         terms.crashes = 0;
     }
 
-    /* Find the time of the last fault. Nothing is assumed under windows that begin after it. */
-    since = assumed->crashes > 0 ? assumed->crash[0].since : since;
+    /* Move on to the last fault. Nothing is assumed under windows that begin after it. Workers can
+     * add the usage for crashes by themselves, but only the bridge can add that for a lost state.
+     */
+    clean_since = assumed->crashes > 0 ? assumed->crash[0].since : clean_since;
     if (assumed->base_shares) {
-        since = MAX(assumed->base_shares_since, since);
+        clean_since = MAX(assumed->base_shares_since, clean_since);
         terms.crashes = assumed->base_shares_since > window_start ? 0 : terms.crashes;
     }
-    terms.seconds = now > since ? (uint32_t)((now - since) / 1000) : 0;
+    terms.seconds = now > clean_since ? (uint32_t)((now - clean_since) / 1000) : 0;
 
     const bool allowed =
         checkpoint->stored != 0 && !checkpoint->closed && !checkpoint_is_frozen(daemon);
@@ -181,6 +202,6 @@ void checkpoint_assume_unknown_usage(struct daemon *daemon, uint32_t seconds) {
     checkpoint_count_assumed_usage(daemon);
 
     /* Workers stop waiting only when all of that is on the disk. */
-    checkpoint->opens = true;
+    checkpoint->ends_unknown_wait = true;
     checkpoint->stale = true;
 }

@@ -1,5 +1,18 @@
 /* SPDX-License-Identifier: MIT */
-/* Read the checkpoint when the bridge starts, and count its usage in the segment. */
+/*
+ * Read the checkpoint when the bridge starts, and count its usage in the segment. checkpoint.h has
+ * the format. The records of a log are read from the last to the first, because only the first
+ * usage that is restored for a counter takes effect.
+ *
+ * If this segment has written the file, only the bridge has restarted, and the segment still has
+ * the usage. Otherwise the usage is restored, and *aged*: its events are made older by the time
+ * that has passed since the write. Too low an age is safe, because mail then counts for longer.
+ * - A single host takes the age from its own clock, at once.
+ * - A member of a cluster waits until most members agree on the time, and then ages the usage in
+ *   checkpoint_age_by_downtime().
+ *
+ * If the file is lost, the host assumes that it has sent all that it could (checkpoint_assumed.c).
+ */
 #include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>
@@ -14,20 +27,24 @@
 enum {
     CLOCK_ERROR_MAX_S = 3600, /* a file from further in the future shows that the clock is wrong */
     SLACK_S = 60, /* a correct clock differs by less than this from that of the last boot */
-    CLOCKS_AGREE_MS =
-        5000,           /* after the first session, members have compared their clocks by then */
-    AGING_BATCH = 4096, /* counters in one turn of checkpoint_age_by_downtime() */
+    CLOCKS_AGREE_MS = 5000, /* members have compared their clocks so long after a session */
+    SAME_BOOT_SLACK_S = 2,  /* taken off an age that was measured within one boot */
+    AGE_MIN_S = 1,          /* the age of a single host's record that may be new */
+    AGING_BATCH = 4096,     /* counters in one turn of checkpoint_age_by_downtime() */
 };
 
-/* From checkpoint_age_seconds(): this segment has written the record, or the clock is wrong. */
+/* Results of state_load() and state_load_records(). A positive one means that the file is loaded.
+ */
+enum { FILE_ERROR = -1, FILE_MISSING = 0 };
+
+/* From record_age_seconds(): this segment has written the record, or the clock is wrong. */
 #define AGE_UNUSABLE UINT64_MAX
 
 /* ---- the age of a single host's file ---- */
 
-/* Return how many seconds ago a single host wrote this record, at least 1, or AGE_UNUSABLE. In a
- * cluster, whose workers always wait for the bridge, return 0. */
-static uint64_t checkpoint_age_seconds(const struct daemon *daemon,
-                                       const struct state_record *record) {
+/* Return how many seconds ago a single host wrote this record, at least AGE_MIN_S, or AGE_UNUSABLE.
+ * In a cluster, whose workers always wait for the bridge, return 0. */
+static uint64_t record_age_seconds(const struct daemon *daemon, const struct state_record *record) {
     const char *boot = daemon->checkpoint.boot;
     int64_t age = (int64_t)time(NULL) - (int64_t)record->epoch - SLACK_S;
 
@@ -39,13 +56,13 @@ static uint64_t checkpoint_age_seconds(const struct daemon *daemon,
     if (strncmp(record->text, boot, strlen(boot)) == 0) {
         const uint64_t now = control_now();
         const uint64_t written_at = strtoull(record->text + strlen(boot), NULL, 10);
-        age = (int64_t)(now - written_at) / 1000 - 2;
+        age = (int64_t)(now - written_at) / 1000 - SAME_BOOT_SLACK_S;
     }
 
     if (record->digest == checkpoint_segment_id(daemon) || age < -CLOCK_ERROR_MAX_S) {
         return AGE_UNUSABLE;
     }
-    return age > 0 ? (uint64_t)age : 1;
+    return age > 0 ? (uint64_t)age : AGE_MIN_S;
 }
 
 /* Return whether a bridge has loaded a file with a quota here, and so has written a checkpoint. If
@@ -53,32 +70,34 @@ static uint64_t checkpoint_age_seconds(const struct daemon *daemon,
 static bool had_quota_before(const struct daemon *daemon) {
     struct state_saved saved;
     struct config_version last = {0};
-    const int found = state_load(daemon->state, STATE_AUDITED_FILE, &saved, NULL, 0);
+    const int loaded = state_load(daemon->state, STATE_AUDITED_FILE, &saved, NULL, 0);
     const bool is_parsed =
-        found > 0 && config_version_parse(&last, daemon->config_path, saved.text, saved.size) == 0;
+        loaded > FILE_MISSING &&
+        config_version_parse(&last, daemon->config_path, saved.text, saved.size) == 0;
 
     /* A stored file that cannot be read may have had a quota. */
-    const bool had_quota = is_parsed ? conf_has_quota(last.conf) : found != 0;
+    const bool had_quota = is_parsed ? conf_has_quota(last.conf) : loaded != FILE_MISSING;
 
     config_version_free(&last);
     free(saved.whole);
     return had_quota;
 }
 
-/* If the file has no quota, workers need no bridge, and no earlier usage is unknown. A quota that
- * is added later counts from then on, as a renamed one does. */
+/* If the configuration has no quota, workers need no bridge, and no earlier usage is unknown. A
+ * quota that is added later counts from then on, as a renamed one does. */
 static void note_config_has_no_quotas(struct daemon *daemon) {
     const struct ruleset rules = control_rules(daemon->control);
 
     if (ruleset_shortest_quota_window(&rules) == 0) {
-        control_note_checkpoint_written(daemon->control, 0, 1);
+        control_note_checkpoint_written(daemon->control, /* time_ms = */ 0, KNOWN_WINDOWS_ALL);
     }
 }
 
 /* ---- lines ---- */
 
-/* Return whether a line begins with this word, and read the up to two numbers after it. */
-static bool match_header_line(const char *line, const char *word, uint64_t number[2]) {
+/* If a line begins with this word, read the two numbers after it, of which a missing one is 0.
+ * @return false: it is another line, and `number` is unchanged */
+static bool parse_header_line(const char *line, const char *word, uint64_t number[2]) {
     const size_t length = strlen(word);
     char *rest = NULL;
 
@@ -91,21 +110,23 @@ static bool match_header_line(const char *line, const char *word, uint64_t numbe
     return true;
 }
 
+/* Return the time `ms` ago on control_now()'s clock. It is negative if that was before the boot. */
 static int64_t time_ms_ago(uint64_t ms) {
     return (int64_t)control_now() - (int64_t)MIN(ms, UINT32_MAX);
 }
 
-bool checkpoint_parse_crash_record(const char *line, uint64_t ms, struct control_assumed *out) {
+bool checkpoint_parse_crash_record(const char *line, uint64_t elapsed_ms,
+                                   struct control_assumed *out) {
     uint64_t number[2];
 
-    if (!match_header_line(line, "assume-unlisted", number)) {
+    if (!parse_header_line(line, "assume-unlisted", number)) {
         return false;
     }
 
     const bool is_known_kind = number[1] <= CONTROL_CRASH_HANDED_OVER;
     control_record_crash(
         out, (struct control_crash){
-                 .since = time_ms_ago(number[0] + ms),
+                 .since = time_ms_ago(number[0] + elapsed_ms),
                  .kind = is_known_kind ? (enum control_crash_kind)number[1] : CONTROL_CRASH_OWN,
              });
     return true;
@@ -114,13 +135,13 @@ bool checkpoint_parse_crash_record(const char *line, uint64_t ms, struct control
 /* What the records that were read so far say. They are read from the last to the first. */
 struct reading {
     bool is_last_record;
-    bool same_segment;   /* this segment has written the file */
-    bool found;          /* as in checkpoint_load() */
-    bool unlisted;       /* the last record has the line "unlisted", so it is not a final one */
-    size_t dropped;      /* lines whose counter has found no room */
-    uint64_t clock;      /* the clock of the last record */
-    uint64_t age;        /* the age of this record, from checkpoint_age_seconds() */
-    uint64_t elapsed_ms; /* how much the ages in this record have grown since it was written */
+    bool same_segment;     /* this segment has written the file */
+    bool nothing_was_sent; /* as in checkpoint_load() */
+    bool unlisted;         /* the last record has the line "unlisted", so it is not a final one */
+    size_t dropped;        /* lines whose counter has found no room */
+    uint64_t clock;        /* the clock of the last record */
+    uint64_t age;          /* the age of this record, from record_age_seconds() */
+    uint64_t elapsed_ms;   /* how much the ages in this record have grown since it was written */
 };
 
 /* Return a number of seconds from the file, or 0 if it is out of range. */
@@ -133,15 +154,16 @@ static int64_t valid_wall_time(uint64_t number) {
     return number < UINT32_MAX ? (int64_t)number : 0;
 }
 
-/* Read a line about the whole checkpoint; checkpoint.h explains each of them. Apart from the clock,
- * only the lines of the last record count. */
+/* Read a line about the whole checkpoint, and skip one that is unknown. Apart from the clock, only
+ * the lines of the last record count. The comments name number[0] and number[1] as checkpoint.h
+ * does, which explains each line. */
 static void read_header_line(struct daemon *daemon, const char *line, struct reading *reading) {
     struct checkpoint *checkpoint = &daemon->checkpoint;
     struct control_assumed *assumed = &checkpoint->assumed;
     struct share_holders *holders = &assumed->holders;
     uint64_t number[2];
 
-    if (match_header_line(line, "clock", number)) {
+    if (parse_header_line(line, "clock", number)) { /* MS SEGMENT */
         if (reading->is_last_record) {
             reading->clock = number[0];
         }
@@ -161,43 +183,46 @@ static void read_header_line(struct daemon *daemon, const char *line, struct rea
         return;
     }
 
-    if (match_header_line(line, "time", number)) {
+    if (parse_header_line(line, "time", number)) { /* SECONDS */
         /* An earlier bridge of this segment may have aged the usage already. */
         const bool is_first_bridge = daemon->persistent.generation == 1;
         checkpoint->loaded_time = is_first_bridge ? valid_wall_time(number[0]) : 0;
-    } else if (match_header_line(line, "unaged", number) && daemon->conf->clustered) {
+    } else if (parse_header_line(line, "unaged", number) && daemon->conf->clustered) {
+        /* SECONDS MS */
         checkpoint->loaded_time = valid_wall_time(number[0]);
         checkpoint->loaded_at = (uint64_t)time_ms_ago(number[1] + reading->elapsed_ms);
         checkpoint->loaded_unaged = true;
-    } else if (match_header_line(line, "unlisted", number)) {
+    } else if (parse_header_line(line, "unlisted", number)) {
         reading->unlisted = true;
-    } else if (match_header_line(line, "assume-homes", number)) {
+    } else if (parse_header_line(line, "assume-homes", number)) { /* MS PLAIN */
         assumed->base_shares = true;
         assumed->base_shares_since = time_ms_ago(number[0] + reading->elapsed_ms);
         assumed->no_overrides = number[1] == 1;
         assumed->base_shares_up_to = 0;
         holders->count = 0;
-    } else if (match_header_line(line, "assume-up-to", number)) {
+    } else if (parse_header_line(line, "assume-up-to", number)) { /* SECONDS */
         assumed->base_shares_up_to = valid_seconds(number[0]);
-    } else if (match_header_line(line, "unknown", number) && !reading->same_segment &&
-               !reading->found) {
+    } else if (parse_header_line(line, "unknown", number) && !reading->same_segment &&
+               !reading->nothing_was_sent) { /* MS SECONDS */
         const int64_t since = time_ms_ago(number[0] + reading->elapsed_ms);
         checkpoint_assume_base_shares(assumed, since, valid_seconds(number[1]));
-    } else if (match_header_line(line, "stated", number)) {
+    } else if (parse_header_line(line, "stated", number)) { /* MS HASH */
         control_record_stated_usage(assumed, number[1],
                                     time_ms_ago(number[0] + reading->elapsed_ms));
-    } else if (match_header_line(line, "holder", number) && holders->count < CONF_MEMBERS_MAX) {
+    } else if (parse_header_line(line, "holder", number) && holders->count < CONF_MEMBERS_MAX) {
+        /* HASH QUARANTINED */
         holders->hash[holders->count] = number[0];
         holders->quarantined[holders->count++] = number[1] != 0;
-    } else if (match_header_line(line, "unadmitted", number)) {
+    } else if (parse_header_line(line, "unadmitted", number)) {
         checkpoint->unadmitted = daemon->conf->clustered;
-    } else if (match_header_line(line, "inherited", number) &&
-               checkpoint->inheritances < CONF_MEMBERS_MAX) {
+    } else if (parse_header_line(line, "inherited", number) &&
+               checkpoint->inheritances < CONF_MEMBERS_MAX) { /* EPOCH HASH */
         checkpoint->inherited_in = number[0];
         checkpoint->inherited[checkpoint->inheritances++] = number[1];
     }
 }
 
+/* Count the usage of one line in the segment, aged by the time since its record was written. */
 static void restore_usage_line(struct daemon *daemon, struct usage_line *line,
                                struct reading *reading) {
     struct control_usage *usage = &line->usage;
@@ -242,7 +267,8 @@ static void read_record(struct daemon *daemon, char *text, struct reading *readi
 
 /* Nobody knows the counters that did not fit, so this is like a lost state. */
 static void note_dropped_counters(struct daemon *daemon) {
-    checkpoint_assume_base_shares(&daemon->checkpoint.assumed, (int64_t)control_now(), 0);
+    checkpoint_assume_base_shares(&daemon->checkpoint.assumed, (int64_t)control_now(),
+                                  /* up_to = */ 0);
     log_event(daemon->log, LOG_LEVEL_ERROR, "state_lost", "state", daemon->conf->state, "note",
               "the segment has no room for all stored counters. For one window, all that this "
               "host could have sent counts as sent. Raise counters_max in [node], or make room in "
@@ -250,16 +276,21 @@ static void note_dropped_counters(struct daemon *daemon) {
               NULL);
 }
 
-static void read_records(struct daemon *daemon, const struct state_records *file, bool found) {
+/* Restore the usage and the assumptions of all records, and add the faults that the file reveals.
+ * This overwrites the newlines in the text of the file. */
+static void read_records(struct daemon *daemon, const struct state_records *file,
+                         bool nothing_was_sent) {
     struct checkpoint *checkpoint = &daemon->checkpoint;
-    struct reading reading = {.is_last_record = true, .found = found};
+    struct reading reading = {.is_last_record = true, .nothing_was_sent = nothing_was_sent};
 
     checkpoint->loaded_at = control_now();
     checkpoint->assumed.crashes = 0; /* a single host that joins a cluster reads the file again */
 
-    for (size_t i = file->count; i-- > 0;) {
-        reading.age = checkpoint_age_seconds(daemon, &file->record[i]);
-        const bool has_aged = reading.age > 1 && reading.age != AGE_UNUSABLE;
+    size_t i = file->count;
+    while (i > 0) {
+        i--;
+        reading.age = record_age_seconds(daemon, &file->record[i]);
+        const bool has_aged = reading.age > AGE_MIN_S && reading.age != AGE_UNUSABLE;
         reading.elapsed_ms = has_aged ? 1000 * reading.age : 0;
 
         char *writable_text = file->whole + (file->record[i].text - file->whole);
@@ -303,72 +334,78 @@ static bool checkpoint_is_already_loaded(const struct daemon *daemon) {
 /* Load the file. If it is damaged, or a member should have one but has none, the state is lost,
  * which does not mean that nothing was sent. A single host knows nothing without a file anyway.
  * @return as state_load_records() */
-static int load_file(struct daemon *daemon, struct state_records *file, char *error, size_t size) {
-    const int result = state_load_records(daemon->state, STATE_CHECKPOINT, file, error, size);
+static int load_file(struct daemon *daemon, struct state_records *file, char *error,
+                     size_t error_size) {
+    const int loaded = state_load_records(daemon->state, STATE_CHECKPOINT, file, error, error_size);
     const bool is_lost =
-        result == STATE_DAMAGED || (result == 0 && checkpoint_file_should_exist(daemon));
+        loaded == STATE_DAMAGED || (loaded == FILE_MISSING && checkpoint_file_should_exist(daemon));
 
     if (!is_lost || checkpoint_is_already_loaded(daemon)) {
-        return result;
+        return loaded;
     }
 
     log_event(daemon->log, LOG_LEVEL_WARNING, "state_lost", "file",
               state_path(daemon->state, STATE_CHECKPOINT), "reason",
-              result == 0 ? "it is missing" : "it is damaged", "note",
+              loaded == FILE_MISSING ? "it is missing" : "it is damaged", "note",
               "for one window, all that this host could have sent counts as sent, unless you state "
               "the true number with 'slotshare quota set-used'",
               NULL);
     if (!daemon->conf->clustered) {
         return STATE_DAMAGED;
     }
-    if (state_store(daemon->state, STATE_CHECKPOINT, 1, 1, CHECKPOINT_OF_LOST_STATE,
-                    sizeof CHECKPOINT_OF_LOST_STATE - 1, error, size) != 0) {
-        return -1;
+    if (state_store(daemon->state, STATE_CHECKPOINT, CHECKPOINT_HEAD_UNUSED, CHECKPOINT_HEAD_UNUSED,
+                    CHECKPOINT_OF_LOST_STATE, sizeof CHECKPOINT_OF_LOST_STATE - 1, error,
+                    error_size) != 0) {
+        return FILE_ERROR;
     }
-    return state_load_records(daemon->state, STATE_CHECKPOINT, file, error, size);
+    return state_load_records(daemon->state, STATE_CHECKPOINT, file, error, error_size);
 }
 
 /* A single host without usage from before this segment need not wait for a window, if the operator
- * says that nothing was sent, or if this is its first quota. loaded: the result of load_file();
- * last: the last record, or NULL */
+ * says that nothing was sent, or if this is its first quota.
+ * @param loaded  the result of load_file()
+ * @param last    the last record, or NULL */
 static void note_if_nothing_was_sent(struct daemon *daemon, int loaded,
-                                     const struct state_record *last, bool found) {
+                                     const struct state_record *last, bool nothing_was_sent) {
     /* What this segment has sent says nothing about the time before it. */
     const bool has_no_earlier_usage =
-        loaded == 0 || loaded == STATE_DAMAGED ||
+        loaded == FILE_MISSING || loaded == STATE_DAMAGED ||
         (last != NULL && last->digest == checkpoint_segment_id(daemon));
 
     if (!has_no_earlier_usage || daemon->conf->clustered) {
         return;
     }
-    if (found || (loaded == 0 && !had_quota_before(daemon))) {
-        checkpoint_make_workers_await_bridge(daemon, 1);
+    if (nothing_was_sent || (loaded == FILE_MISSING && !had_quota_before(daemon))) {
+        checkpoint_make_workers_await_bridge(daemon, KNOWN_WINDOWS_ALL);
     }
 }
 
-/* Count the stored usage. On a single host, also tell workers for which windows it is complete. */
+/* Count the stored usage. On a single host, also report to the workers for which windows it is
+ * complete. */
 static void restore_usage(struct daemon *daemon, const struct state_records *file,
-                          const struct state_record *last, bool found) {
-    const uint64_t age = checkpoint_age_seconds(daemon, last);
+                          const struct state_record *last, bool nothing_was_sent) {
+    const uint64_t age = record_age_seconds(daemon, last);
     const bool is_dated_single_host = !daemon->conf->clustered && age != AGE_UNUSABLE;
     /* Without the line "boot", workers have waited for a bridge only for one window. */
-    const uint64_t waited_s = strncmp(last->text, "boot ", 5) == 0 ? GONE_S : 0;
+    const uint64_t waited_s = strncmp(last->text, "boot ", sizeof "boot " - 1) == 0 ? GONE_S : 0;
 
     if (!is_dated_single_host) {
-        read_records(daemon, file, found);
+        read_records(daemon, file, nothing_was_sent);
         return;
     }
 
     /* Workers must wait for the bridge before the usage is restored, or none of it is remembered.
      */
-    checkpoint_make_workers_await_bridge(daemon, 0);
-    read_records(daemon, file, found);
+    checkpoint_make_workers_await_bridge(daemon, KNOWN_WINDOWS_UNCHANGED);
+    read_records(daemon, file, nothing_was_sent);
 
-    const uint64_t known_above_s = age + SLACK_S > waited_s ? age + SLACK_S - waited_s : 1;
+    /* The file says nothing about the time since the workers have stopped waiting for a bridge. */
+    const uint64_t known_above_s =
+        age + SLACK_S > waited_s ? age + SLACK_S - waited_s : KNOWN_WINDOWS_ALL;
     checkpoint_make_workers_await_bridge(daemon, known_above_s);
 }
 
-int checkpoint_load(struct daemon *daemon, bool found, char *error, size_t size) {
+int checkpoint_load(struct daemon *daemon, bool nothing_was_sent, char *error, size_t error_size) {
     struct checkpoint *checkpoint = &daemon->checkpoint;
     struct state_records file;
 
@@ -380,14 +417,14 @@ int checkpoint_load(struct daemon *daemon, bool found, char *error, size_t size)
         note_config_has_no_quotas(daemon);
     }
 
-    const int result = load_file(daemon, &file, error, size);
-    const struct state_record *last = result > 0 ? &file.record[file.count - 1] : NULL;
-    note_if_nothing_was_sent(daemon, result, last, found);
+    const int loaded = load_file(daemon, &file, error, error_size);
+    const struct state_record *last = loaded > FILE_MISSING ? &file.record[file.count - 1] : NULL;
+    note_if_nothing_was_sent(daemon, loaded, last, nothing_was_sent);
     if (last == NULL) {
-        return result == STATE_DAMAGED ? 0 : result;
+        return loaded == STATE_DAMAGED ? 0 : loaded;
     }
 
-    restore_usage(daemon, &file, last, found);
+    restore_usage(daemon, &file, last, nothing_was_sent);
     state_records_free(&file);
     return 0;
 }
@@ -463,13 +500,14 @@ void checkpoint_age_by_downtime(struct daemon *daemon) {
 
     if (downtime_seconds(daemon) > 0) {
         /* After a restart, nobody knows which faults and messages came before the downtime. */
-        if (checkpoint->aging == 0 && !checkpoint->loaded_unaged) {
+        if (checkpoint->aging_cursor == 0 && !checkpoint->loaded_unaged) {
             age_assumed_usage(daemon);
             report_downtime_to_core(daemon);
         }
-        checkpoint->aging = control_visit_quota_batch(
-            daemon->control, checkpoint->aging, AGING_BATCH, false, age_usage_by_downtime, daemon);
-        if (checkpoint->aging != UINT32_MAX) {
+        checkpoint->aging_cursor =
+            control_visit_quota_batch(daemon->control, checkpoint->aging_cursor, AGING_BATCH,
+                                      /* changed = */ false, age_usage_by_downtime, daemon);
+        if (checkpoint->aging_cursor != NO_MORE_QUOTAS) {
             return;
         }
         checkpoint->stale = true;

@@ -1,6 +1,12 @@
 /* SPDX-License-Identifier: MIT */
-/* Scan the quotas in batches, and tell the core each one of which this node has used more than its
- * base share. report.h says why. */
+/*
+ * Report to the core each quota of which this node has used more than its base share, so that the
+ * coordinator learns of it (rule 55). report.h says how such usage arises.
+ *
+ * A *pass* goes through all quotas of the segment, one batch in each tick. One begins with each new
+ * core, and after each commit. If there are more such quotas than this node may list
+ * (driver/quota_list.h), the pass omits some, says so to the core, and is repeated later.
+ */
 #include <string.h>
 
 #include "bridge/daemon/driver/core_actions.h"
@@ -38,8 +44,8 @@ static int report_if_above_base_share(const struct control_rate *rate, void *arg
     return 0;
 }
 
-/* Read the counters that the core watches once more, and tell it that the report is complete. */
-static void finish_quota_scan(struct daemon *daemon) {
+/* Read the counters that the core watches once more, and report that the pass is complete. */
+static void finish_pass(struct daemon *daemon) {
     struct quota_report *report = &daemon->quota_report;
     const uint32_t *keys;
     const uint32_t count = core_watched_counters(daemon->core, &keys);
@@ -62,9 +68,9 @@ static void finish_quota_scan(struct daemon *daemon) {
     }
 }
 
-/* A counter that was read can rise above its base share only by a grant, so reading `batch_size` of
- * them at a time is enough. */
-static void continue_quota_scan(struct daemon *daemon, uint32_t batch_size) {
+/* Begin a pass if one is due, and read its next `batch_size` quotas. Batches are safe, because a
+ * counter that was read can rise above its base share only by a grant. */
+static void continue_pass(struct daemon *daemon, uint32_t batch_size) {
     struct quota_report *report = &daemon->quota_report;
 
     if (report->epoch != daemon->configs.epoch ||
@@ -77,22 +83,23 @@ static void continue_quota_scan(struct daemon *daemon, uint32_t batch_size) {
         return;
     }
 
-    report->next = control_visit_quota_batch(daemon->control, report->next, batch_size, false,
-                                             report_if_above_base_share, daemon);
-    report->reads = report->next != UINT32_MAX;
+    report->next =
+        control_visit_quota_batch(daemon->control, report->next, batch_size, /* changed = */ false,
+                                  report_if_above_base_share, daemon);
+    report->reads = report->next != NO_MORE_QUOTAS;
     daemon_perform_actions(daemon);
     if (!report->reads) {
-        finish_quota_scan(daemon);
+        finish_pass(daemon);
     }
 }
 
 void quota_report_start(struct daemon *daemon) {
-    daemon->quota_report.epoch = 0;
-    continue_quota_scan(daemon, UINT32_MAX);
+    daemon->quota_report.epoch = 0; /* so that a new pass begins */
+    continue_pass(daemon, /* batch_size = */ UINT32_MAX);
 }
 
 void quota_report_tick(struct daemon *daemon) {
     if (daemon->serving) {
-        continue_quota_scan(daemon, CONTROL_SLICE);
+        continue_pass(daemon, CONTROL_SLICE);
     }
 }

@@ -1,6 +1,17 @@
 /* SPDX-License-Identifier: MIT */
-/* Replace the usage of a quota by the number that an operator has stated with `slotshare quota
- * set-used`, on a single host or in a whole cluster. */
+/*
+ * Replace the usage of a quota by the number that an operator has stated with `slotshare quota
+ * set-used`. Such a *statement* ends what was assumed or set aside after a fault. There are three
+ * cases:
+ * - A *local* quota, of a single host or per node: set its count, and wait until that is stored.
+ * - A quota of the cluster: each member first counts at least the whole number, and lowers its
+ *   count when the number has been divided among them (bridge/core/statement.h).
+ * - A whole [limit], with a counter for each of many names: only 0 can be stated, which drops the
+ *   usage that this host assumes for those counters.
+ *
+ * One statement runs at a time. The command begins it with "set-used", and then polls
+ * "set-used-result".
+ */
 #include "bridge/daemon/quota/stated_usage.h"
 
 #include <string.h>
@@ -12,11 +23,13 @@
 #include "shm/monitor/bridge_reply.h"
 
 enum {
-    RESEND_MS = 200,      /* the interval at which a statement is repeated */
-    GOSSIP_MS = 2500,     /* until usage gossip has told all workers the new sum */
-    FIRST_RELEASE = 4000, /* 0.4.0, the first version that knows statements */
+    RESEND_MS = 200,  /* the interval at which a statement is repeated */
+    GOSSIP_MS = 2500, /* until usage gossip has brought the new sum to all workers */
+    FIRST_VERSION_WITH_STATEMENTS = 4000, /* 0.4.0, as SLOTSHARE_VERSION_NUMBER encodes it */
+    REDUCE_ALL = INT32_MAX,               /* as the `reduction` of correct_count() */
 };
 
+/* Find the limit of a counter. @return false: it is no quota, or there is no segment yet */
 static bool find_quota(const struct daemon *daemon, const char *counter,
                        struct ruleset_match *out) {
     if (!daemon->serving) {
@@ -59,7 +72,8 @@ uint64_t stated_usage_released_at(const struct daemon *daemon, const char *count
     return entry->at;
 }
 
-/* Name the counter of a quota. @return false: the quota has a counter for each of many names */
+/* Write the name of the counter of a quota section.
+ * @return false: the section has no single counter, but one for each of many names */
 static bool name_sole_counter_of_quota(const struct conf_limit *limit,
                                        char out[SLOTSHARE_COUNTER_MAX + 1]) {
     const bool names_binding = limit->scope != SLOTSHARE_SCOPE_LIMIT && limit->binding[0] != '\0';
@@ -70,6 +84,9 @@ static bool name_sole_counter_of_quota(const struct conf_limit *limit,
     }
 
     name_of_section_counter(limit->scope, limit->binding, limit->name, limit->option, out);
+
+    /* `parts` has a bit for each name that is part of a counter's name. There is only one counter
+     * if the section fixes all of them. */
     return !limit->each && __builtin_popcount(limit->parts) == fixed_parts;
 }
 
@@ -108,8 +125,8 @@ bool stated_usage_covers_all_quotas(const struct daemon *daemon, int64_t since, 
 /* Lower the usage of a quota by `reduction`, but count at least `minimum`, and have the result
  * stored.
  * @return the usage before; -1: it has failed */
-static int32_t set_quota_count_and_checkpoint(struct daemon *daemon, const char *counter,
-                                              int32_t reduction, int32_t minimum) {
+static int32_t correct_count(struct daemon *daemon, const char *counter, int32_t reduction,
+                             int32_t minimum) {
     uint32_t index;
     const int32_t before =
         control_rate_correct_usage(daemon->control, counter, reduction, minimum, &index);
@@ -135,12 +152,13 @@ static void log_stated_usage(const struct daemon *daemon, int32_t before) {
 
 /* ---- a quota of this host alone ---- */
 
-static bool set_usage_on_single_host(struct daemon *daemon, const struct ruleset_match *quota,
-                                     uint64_t id, int32_t used) {
+/* @return false: the count cannot be set */
+static bool begin_local_statement(struct daemon *daemon, const struct ruleset_match *quota,
+                                  uint64_t id, int32_t used) {
     struct stated_usage *stated = &daemon->stated;
 
     checkpoint_assume_unknown_usage(daemon, quota->seconds);
-    const int32_t before = set_quota_count_and_checkpoint(daemon, quota->counter, INT32_MAX, used);
+    const int32_t before = correct_count(daemon, quota->counter, REDUCE_ALL, used);
     if (before < 0) {
         return false;
     }
@@ -152,7 +170,8 @@ static bool set_usage_on_single_host(struct daemon *daemon, const struct ruleset
     return true;
 }
 
-static bool is_single_host_statement(const struct statement *statement) {
+/* Only a statement of the cluster has takers, the members among which the number is divided. */
+static bool is_local_statement(const struct statement *statement) {
     return statement->takers == 0;
 }
 
@@ -214,16 +233,17 @@ static int drop_assumed_usage_of_counter(const struct control_rate *rate, void *
     }
 
     if (control_read_assumed_usage(daemon->control, name, &counter) && counter.assumed.count > 0) {
-        (void)control_rate_correct_usage(daemon->control, name, counter.assumed.count, 0, &index);
+        (void)control_rate_correct_usage(daemon->control, name, counter.assumed.count,
+                                         /* least = */ 0, &index);
     }
     return 0;
 }
 
 /* Drop the usage that this host assumes for all counters of a [limit]. To the other members, this
  * looks as if that usage had left the window. @return false: refused */
-static bool drop_assumed_usage_of_limit(struct daemon *daemon,
-                                        const struct ruleset_match *whole_limit, uint64_t id,
-                                        int32_t used, json_t *reply) {
+static bool begin_statement_of_whole_limit(struct daemon *daemon,
+                                           const struct ruleset_match *whole_limit, uint64_t id,
+                                           int32_t used, json_t *reply) {
     struct checkpoint *checkpoint = &daemon->checkpoint;
     struct stated_usage *stated = &daemon->stated;
 
@@ -265,8 +285,8 @@ static bool drop_assumed_usage_of_limit(struct daemon *daemon,
 
 /* Take part in a statement, and count at least the stated number here until it is divided.
  * @return false: there is no room for the counter */
-static bool join_usage_statement(struct daemon *daemon, const struct ruleset_match *quota,
-                                 const struct statement_message *message) {
+static bool join_cluster_statement(struct daemon *daemon, const struct ruleset_match *quota,
+                                   const struct statement_message *message) {
     struct stated_usage *stated = &daemon->stated;
     uint32_t key;
 
@@ -274,7 +294,8 @@ static bool join_usage_statement(struct daemon *daemon, const struct ruleset_mat
         return false;
     }
 
-    const int32_t before = set_quota_count_and_checkpoint(daemon, quota->counter, 0, message->used);
+    const int32_t before =
+        correct_count(daemon, quota->counter, /* reduction = */ 0, message->used);
     if (before < 0) {
         return false;
     }
@@ -295,18 +316,20 @@ void stated_usage_receive(struct daemon *daemon, const struct member *from,
 
     if (statement_refusal_reason(statement, daemon->core, daemon->now, message) == NULL &&
         find_quota(daemon, message->counter, &quota)) {
-        (void)join_usage_statement(daemon, &quota, message);
+        (void)join_cluster_statement(daemon, &quota, message);
     }
     statement_receive(statement, from->hash, message);
 }
 
-static void advance_cluster_usage_statement(struct daemon *daemon) {
+/* Take the next step of a statement of the cluster. When the number has been divided, lower the
+ * count of this host to its part. */
+static void advance_cluster_statement(struct daemon *daemon) {
     struct stated_usage *stated = &daemon->stated;
     struct statement *statement = &stated->statement;
     uint32_t key;
 
     /* Looking the key up keeps it from being freed as unused. */
-    (void)counter_ids_find(daemon->keys, daemon->now, stated->counter, -1, &key);
+    (void)counter_ids_find(daemon->keys, daemon->now, stated->counter, /* limit = */ -1, &key);
     if (!daemon->checkpoint.dirty) {
         statement_on_count_stored(statement, daemon->core);
     }
@@ -314,7 +337,7 @@ static void advance_cluster_usage_statement(struct daemon *daemon) {
     stated->awaited = statement_awaited_member(statement);
     const int32_t reduction = statement_tick(statement, daemon->core, daemon->now);
     if (statement->stage == STATEMENT_DONE) {
-        (void)set_quota_count_and_checkpoint(daemon, stated->counter, reduction, statement->part);
+        (void)correct_count(daemon, stated->counter, reduction, statement->part);
         stated->recent[0].released = statement->set_aside == 0;
         stated->send_next = 0;
     } else if (statement->stage == STATEMENT_FAILED) {
@@ -332,7 +355,7 @@ void stated_usage_tick(struct daemon *daemon) {
     struct stated_usage *stated = &daemon->stated;
     const struct statement *statement = &stated->statement;
 
-    if (is_single_host_statement(statement)) {
+    if (is_local_statement(statement)) {
         if (statement_is_in_progress(statement)) {
             finish_once_checkpoint_is_stored(daemon);
         }
@@ -340,7 +363,7 @@ void stated_usage_tick(struct daemon *daemon) {
     }
 
     if (statement_is_in_progress(statement)) {
-        advance_cluster_usage_statement(daemon);
+        advance_cluster_statement(daemon);
     }
     if (daemon->now >= stated->send_next &&
         statement_needs_resending(statement, daemon->core, daemon->now)) {
@@ -354,7 +377,7 @@ void stated_usage_tick(struct daemon *daemon) {
 
 /* ---- the operator's requests ---- */
 
-/* @return false: refused */
+/* @return false: the statement is refused, and the reply says why */
 static bool check_cluster_accepts_statement(const struct daemon *daemon,
                                             const struct statement_message *message,
                                             json_t *reply) {
@@ -366,7 +389,7 @@ static bool check_cluster_accepts_statement(const struct daemon *daemon,
     }
 
     daemon_each_member(daemon, member) {
-        if (member_version_is_below(member, FIRST_RELEASE)) {
+        if (member_version_is_below(member, FIRST_VERSION_WITH_STATEMENTS)) {
             admin_add_error_to_reply(reply, "%s has a version before 0.4.0: upgrade it first",
                                      member->name);
             return false;
@@ -383,12 +406,13 @@ static bool check_cluster_accepts_statement(const struct daemon *daemon,
     return true;
 }
 
-/* @return false: refused */
-static bool begin_usage_statement(struct daemon *daemon, const struct ruleset_match *quota,
-                                  uint64_t id, int32_t used, json_t *reply) {
+/* Begin to set the usage of one counter, on this host or in the cluster.
+ * @return false: the statement is refused, and the reply says why */
+static bool begin_statement_of_counter(struct daemon *daemon, const struct ruleset_match *quota,
+                                       uint64_t id, int32_t used, json_t *reply) {
     uint64_t taker[CORE_MEMBERS_MAX];
     struct statement_message message;
-    bool begun = false;
+    bool is_begun = false;
 
     if (statement_is_in_progress(&daemon->stated.statement)) {
         admin_add_error_to_reply(reply,
@@ -397,7 +421,7 @@ static bool begin_usage_statement(struct daemon *daemon, const struct ruleset_ma
     }
 
     if (!daemon->conf->clustered || conf_is_per_node(quota->option)) {
-        begun = set_usage_on_single_host(daemon, quota, id, used);
+        is_begun = begin_local_statement(daemon, quota, id, used);
     } else {
         statement_draft(daemon->core, daemon->now, taker, &message);
         message.id = id;
@@ -405,14 +429,14 @@ static bool begin_usage_statement(struct daemon *daemon, const struct ruleset_ma
         if (!check_cluster_accepts_statement(daemon, &message, reply)) {
             return false;
         }
-        begun = join_usage_statement(daemon, quota, &message);
+        is_begun = join_cluster_statement(daemon, quota, &message);
     }
 
-    if (!begun) {
+    if (!is_begun) {
         admin_add_error_to_reply(
             reply, "%s: there is no room for this counter. See 'slotshare status'", quota->counter);
     }
-    return begun;
+    return is_begun;
 }
 
 /* Return the limit that applies to a quota now. A higher one can be in use before its commit. */
@@ -427,6 +451,11 @@ static int32_t limit_in_use(const struct daemon *daemon, const struct ruleset_ma
         return quota->limit;
     }
     return next.limit;
+}
+
+/* Return a number that depends on the segment and the time, and is never 0. */
+static uint64_t new_statement_id(const struct daemon *daemon) {
+    return (control_incarnation(daemon->control) ^ (daemon->now << 1)) | 1;
 }
 
 void stated_usage_answer_begin(struct daemon *daemon, const json_t *request, json_t *reply) {
@@ -453,12 +482,12 @@ void stated_usage_answer_begin(struct daemon *daemon, const json_t *request, jso
 
     /* A new quota has no stored usage until the checkpoint has had a turn. */
     checkpoint_tick(daemon);
-    const uint64_t id = (control_incarnation(daemon->control) ^ (daemon->now << 1)) | 1;
+    const uint64_t id = new_statement_id(daemon);
     bool is_begun;
     if (is_whole_limit) {
-        is_begun = drop_assumed_usage_of_limit(daemon, &quota, id, (int32_t)used, reply);
+        is_begun = begin_statement_of_whole_limit(daemon, &quota, id, (int32_t)used, reply);
     } else {
-        is_begun = begin_usage_statement(daemon, &quota, id, (int32_t)used, reply);
+        is_begun = begin_statement_of_counter(daemon, &quota, id, (int32_t)used, reply);
     }
 
     if (!is_begun) {
@@ -485,7 +514,7 @@ void stated_usage_answer_result(struct daemon *daemon, const json_t *request, js
         awaited = statement_awaited_member(statement);
         if (awaited == 0) {
             const bool workers_know =
-                is_single_host_statement(statement) || daemon->now > statement->ended + GOSSIP_MS;
+                is_local_statement(statement) || daemon->now > statement->ended + GOSSIP_MS;
             state = workers_know ? "done" : "running";
         } else if (statement_needs_resending(statement, daemon->core, daemon->now)) {
             state = "running";

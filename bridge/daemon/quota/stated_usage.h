@@ -11,9 +11,9 @@
 #include "shm/control/control.h"
 
 struct stated_usage {
-    struct statement statement; /**< a single host uses only its id and stage */
-    char counter[SLOTSHARE_COUNTER_MAX + 1];
-    uint64_t send_next;
+    struct statement statement; /**< the last one; a single host needs only its id and stage */
+    char counter[SLOTSHARE_COUNTER_MAX + 1]; /**< the counter, or the [limit], that it is about */
+    uint64_t send_next;                      /**< when to repeat it to the members */
     uint64_t awaited; /**< the member for which the statement waited last; 0: none */
 
     /** The counters that were stated under the present coordinator, which keeps their accounts. */
@@ -43,11 +43,12 @@ static inline const struct stated_counter *stated_usage_find(const struct stated
     return NULL;
 }
 
-/** Return since when only later faults can have set aside some of a quota; 0: any can have. */
+/** Return the time of the statement that has released all that was set aside of this quota. Only
+ * later faults can have set aside some of it again. @return 0: there is no such statement */
 uint64_t stated_usage_released_at(const struct daemon *daemon, const char *counter);
 
 /** Return whether each quota of the configuration was stated after this time.
- * @param released  ... and, of the shared ones, nothing earlier is set aside */
+ * @param released  check only the shared quotas, and demand that nothing earlier is set aside */
 bool stated_usage_covers_all_quotas(const struct daemon *daemon, int64_t since, bool released);
 
 /** Answer "set-used" {"counter", "used", "user", "reason"}: begin a statement, and name its "id".
@@ -58,6 +59,7 @@ void stated_usage_answer_begin(struct daemon *daemon, const json_t *request, jso
  * "set_aside". */
 void stated_usage_answer_result(struct daemon *daemon, const json_t *request, json_t *reply);
 
+/** Handle a message about a statement, and take part in that statement if it is new. */
 void stated_usage_receive(struct daemon *daemon, const struct member *from,
                           const struct statement_message *message);
 

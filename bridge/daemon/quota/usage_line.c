@@ -1,5 +1,14 @@
 /* SPDX-License-Identifier: MIT */
-/* Parse and write the line that holds the usage of one quota. usage_line.h has the format. */
+/*
+ * Parse and write the line that holds the usage of one quota, in a checkpoint or a hand-over.
+ * usage_line.h lists its forms. For example,
+ *
+ *     60@10:5000~1,13:2000:0 limit:relay,messages
+ *
+ * says that 60 events count, that the oldest 10 were at least 5 s old, and that 13 events of the
+ * age 2 s are only assumed, for the cause 0. The text can come from another host, so all numbers
+ * are clamped, and so are the lengths of the lists.
+ */
 #include "bridge/daemon/quota/usage_line.h"
 
 #include <inttypes.h>
