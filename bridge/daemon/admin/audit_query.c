@@ -1,8 +1,17 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * List the audit log, and say of each change whether it is still in force. That status is computed
- * for each query, by comparing the entry with the current limits and members. It is not stored in
- * the entry, because only the node that made a change could update it, and that node may be down.
+ * List the audit log for `slotshare changes`, and say of each change whether it is still in force.
+ * audit/write.h describes an entry.
+ *
+ * That status is computed for each query. It is not stored in the entry, because only the node that
+ * made a change could update it, and that node may be down. A query has two steps:
+ * - Collect the *live* changes from the present state of the bridge: the overrides, throttles,
+ *   paces and drains that have not ended.
+ * - Go through the entries from the newest to the oldest. An entry of a live change has the status
+ *   of that change. Any other is judged by the configuration, and by the next later entry of the
+ *   same *topic* and subject, which may have replaced it.
+ *
+ * The *subject* of an entry is its field "of": a limit, or a node.
  */
 #include <stdlib.h>
 #include <string.h>
@@ -17,7 +26,7 @@
 
 enum {
     LISTED_MAX = 1000,     /* rows in one reply */
-    TOGETHER_MS = 3600000, /* the same edit on several nodes within this time is one row */
+    MERGE_WITHIN_S = 3600, /* the same edit on several nodes within this time is one row */
     KEY_MAX = 2 * AUDIT_LOG_ENTRY_MAX,
 };
 
@@ -30,35 +39,40 @@ struct change_status {
 /* What one query has found out so far. */
 struct listing {
     struct daemon *daemon;
-    json_t *live;     /* by id: overrides, throttles and drains that have not ended */
-    json_t *covered;  /* by "of": one of them that is in force */
-    json_t *later;    /* by subject: the oldest entry of those that were judged */
-    char waits[1024]; /* what the pending configuration waits for; "": there is none */
-    bool agreed;      /* all members in contact have the same configuration */
+    json_t *live;         /* the entries of the live changes, by their id */
+    json_t *in_force;     /* by subject: an entry of `live` that is in force */
+    json_t *later;        /* by topic, node and subject: the oldest entry that was judged so far */
+    char waits_for[1024]; /* the members that the pending configuration waits for; "": none */
+    bool members_agree;   /* all members in contact have the same configuration */
 };
 
-/* Make the status of a change. Its note is `note` followed by `more`. */
-static struct change_status make_change_status(const char *state, const char *note,
-                                               const char *more) {
+/* Make the status of a change. Its note is `note` followed by `detail`. */
+static struct change_status make_status(const char *state, const char *note, const char *detail) {
     struct change_status out = {.state = state};
-    (void)snprintf(out.note, sizeof out.note, "%s%s", note, more);
+    (void)snprintf(out.note, sizeof out.note, "%s%s", note, detail);
     return out;
 }
 
-static struct change_status status_of_uncommitted_change(const struct listing *listing,
-                                                         bool in_force) {
-    return make_change_status(in_force ? CHANGE_IN_FORCE : "waiting", "not yet confirmed by ",
-                              *listing->waits != '\0' ? listing->waits : "the coordinator");
+static struct change_status plain_status(const char *state) {
+    return make_status(state, "", "");
 }
 
-/* ---- what has not ended ---- */
+/* @param in_force  the change applies already, before its commit */
+static struct change_status status_of_uncommitted_change(const struct listing *listing,
+                                                         bool in_force) {
+    return make_status(in_force ? CHANGE_IN_FORCE : "waiting", "not yet confirmed by ",
+                       *listing->waits_for != '\0' ? listing->waits_for : "the coordinator");
+}
 
+/* ---- live changes ---- */
+
+/* Add the status to an entry, and note the entry as live. This takes over the reference to it. */
 static void add_live_change(struct listing *listing, json_t *entry,
                             struct change_status change_status) {
     set_field(entry, "state", json_string(change_status.state));
     set_field(entry, "note", text_to_json_string(change_status.note));
     if (field_equals(entry, "state", CHANGE_IN_FORCE)) {
-        (void)json_object_set(listing->covered, field_text(entry, "of"), entry);
+        (void)json_object_set(listing->in_force, field_text(entry, "of"), entry);
     }
     set_field(listing->live, field_text(entry, "id"), entry);
 }
@@ -84,20 +98,20 @@ static bool end_of_override_waits(const struct listing *listing, const struct da
     }
 
     const bool limit_continues = next != NULL && !next->over && next->limit == override->limit;
-    return !limit_continues && *listing->waits != '\0';
+    return !limit_continues && *listing->waits_for != '\0';
 }
 
-/* problem: why the override has no effect; NULL: it has one */
+/* @param problem  why the override has no effect; NULL: it has one */
 static struct change_status status_of_live_override(const struct listing *listing,
                                                     const struct daemon *daemon,
                                                     const struct conf *committed,
                                                     const struct conf_override *override,
                                                     const char *problem) {
     if (problem != NULL) {
-        return make_change_status("without effect", problem, "");
+        return make_status("without effect", problem, "");
     }
     if (changes_contain_override(&committed->changes, override)) {
-        return make_change_status(CHANGE_IN_FORCE, "", "");
+        return plain_status(CHANGE_IN_FORCE);
     }
     return status_of_uncommitted_change(listing, daemon_committed_limit(daemon, override) ==
                                                      override->limit);
@@ -106,9 +120,9 @@ static struct change_status status_of_live_override(const struct listing *listin
 static struct change_status status_of_live_drain(const struct listing *listing,
                                                  const struct conf_member *member) {
     if (member != NULL && member->drained) {
-        return make_change_status(CHANGE_IN_FORCE, "", "");
+        return plain_status(CHANGE_IN_FORCE);
     }
-    return status_of_uncommitted_change(listing, true);
+    return status_of_uncommitted_change(listing, /* in_force = */ true);
 }
 
 /* Add the overrides and the drains of a cluster. */
@@ -130,9 +144,8 @@ static void add_live_overrides(struct listing *listing, const struct conf *commi
     for (uint32_t i = 0; i < committed->changes.overrides; i++) {
         const struct conf_override *override = &committed->changes.override[i];
         if (end_of_override_waits(listing, daemon, override)) {
-            add_live_change(
-                listing, daemon_audit_override_entry(daemon, override),
-                make_change_status(CHANGE_IN_FORCE, "its end waits for ", listing->waits));
+            add_live_change(listing, daemon_audit_override_entry(daemon, override),
+                            make_status(CHANGE_IN_FORCE, "its end waits for ", listing->waits_for));
         }
     }
 
@@ -162,8 +175,8 @@ static void add_live_throttles(struct listing *listing) {
             set_field(entry, "from", json_integer(throttle->lowered.goal));
         }
         add_live_change(listing, entry,
-                        make_change_status(CHANGE_IN_FORCE, has_risen ? "has risen to " : "",
-                                           has_risen ? log_format_int(throttle->limit).text : ""));
+                        make_status(CHANGE_IN_FORCE, has_risen ? "has risen to " : "",
+                                    has_risen ? log_format_int(throttle->limit).text : ""));
     }
 }
 
@@ -173,8 +186,7 @@ static void add_live_pace(struct listing *listing, const char *name) {
 
     for (size_t i = 0; i < log->count; i++) {
         if (field_equals(log->entry[i], "of", name)) {
-            add_live_change(listing, json_copy(log->entry[i]),
-                            make_change_status(CHANGE_IN_FORCE, "", ""));
+            add_live_change(listing, json_copy(log->entry[i]), plain_status(CHANGE_IN_FORCE));
             return;
         }
     }
@@ -204,7 +216,7 @@ static void find_live_changes(struct listing *listing) {
     for (uint32_t i = 0; i < seen->overrides; i++) {
         if (seen->override[i].ms > daemon->now) {
             add_live_change(listing, daemon_audit_override_entry(daemon, &seen->override[i]),
-                            make_change_status(CHANGE_IN_FORCE, "", ""));
+                            plain_status(CHANGE_IN_FORCE));
         }
     }
 
@@ -214,27 +226,32 @@ static void find_live_changes(struct listing *listing) {
         return;
     }
 
-    daemon_describe_awaited_members(daemon, listing->waits, sizeof listing->waits);
+    daemon_describe_awaited_members(daemon, listing->waits_for, sizeof listing->waits_for);
     add_live_overrides(listing, daemon->configs.committed.conf);
 
-    listing->agreed = true;
+    listing->members_agree = true;
     daemon_each_member(daemon, member) {
         uint64_t digest = 0;
-        if (daemon_member_config_digest(daemon, member, &digest) && listing->agreed) {
-            listing->agreed = digest == daemon_latest_config(daemon)->digest;
+        if (daemon_member_config_digest(daemon, member, &digest) && listing->members_agree) {
+            listing->members_agree = digest == daemon_latest_config(daemon)->digest;
         }
     }
 }
 
-/* ---- one entry ---- */
+/* ---- judging one entry ---- */
 
-/* Return the entry that came next after this one about the same subject, or NULL. Entries are
- * visited from the newest to the oldest, so this one then takes its place. */
-static const json_t *exchange_later_entry_of_subject(struct listing *listing, json_t *entry,
-                                                     const char *subject, const char *node) {
+/* The judge_ functions return the status of an entry, and note it in `listing->later`. So each
+ * entry must be judged exactly once, the newest first. */
+
+/* Return the entry that came next after this one with the same topic, node and subject, or NULL.
+ * Entries are visited from the newest to the oldest, so this one then takes its place.
+ * @param topic  a name for the kinds of entries that can replace each other
+ * @param node   "": an entry of any node can replace this one */
+static const json_t *exchange_later_entry(struct listing *listing, json_t *entry, const char *topic,
+                                          const char *node) {
     char key[KEY_MAX];
 
-    (void)snprintf(key, sizeof key, "%s %s %s", subject, node, field_text(entry, "of"));
+    (void)snprintf(key, sizeof key, "%s %s %s", topic, node, field_text(entry, "of"));
 
     /* The entry stays valid when it is replaced here, because others have references to it. */
     const json_t *later = json_object_get(listing->later, key);
@@ -242,8 +259,9 @@ static const json_t *exchange_later_entry_of_subject(struct listing *listing, js
     return later;
 }
 
-/* Return the limit "from" or "to" of an entry as a number by which no limit is the highest. */
-static uint64_t audit_limit_as_ordered_number(const json_t *entry, const char *key) {
+/* Return the limit "from" or "to" of an entry as an unsigned number, so that "unlimited" (-1) and a
+ * missing limit are higher than all others. */
+static uint64_t comparable_limit(const json_t *entry, const char *key) {
     if (json_object_get(entry, key) == NULL) {
         return UINT64_MAX;
     }
@@ -251,12 +269,11 @@ static uint64_t audit_limit_as_ordered_number(const json_t *entry, const char *k
 }
 
 static bool sets_other_limit(const json_t *later, const json_t *entry) {
-    return audit_limit_as_ordered_number(later, "to") != audit_limit_as_ordered_number(entry, "to");
+    return comparable_limit(later, "to") != comparable_limit(entry, "to");
 }
 
 static bool lowers_limit(const json_t *entry) {
-    return audit_limit_as_ordered_number(entry, "to") <
-           audit_limit_as_ordered_number(entry, "from");
+    return comparable_limit(entry, "to") < comparable_limit(entry, "from");
 }
 
 /* Return the status of an edit on `node` that is not committed yet. */
@@ -264,20 +281,20 @@ static struct change_status status_of_uncommitted_file(const struct listing *lis
                                                        const struct daemon *daemon,
                                                        const json_t *entry, const char *node,
                                                        bool in_contact) {
-    if (in_contact && listing->agreed) {
+    if (in_contact && listing->members_agree) {
         const bool in_force = core_uses_pending_higher_limit(daemon->core) || lowers_limit(entry);
         return status_of_uncommitted_change(listing, in_force);
     }
 
     if (in_contact ||
         problem_list_find(&daemon->status.problems, "files-differ", node, NULL) != NULL) {
-        return make_change_status("waiting", "not all hosts have this file", "");
+        return make_status("waiting", "not all hosts have this file", "");
     }
-    return make_change_status("waiting", "no contact with ", node);
+    return make_status("waiting", "no contact with ", node);
 }
 
 /* Return the status of an edit of the configuration file. */
-static struct change_status file_change_status(struct listing *listing, json_t *entry) {
+static struct change_status judge_file_entry(struct listing *listing, json_t *entry) {
     const struct daemon *daemon = listing->daemon;
     const char *node = field_text(entry, "node");
     const bool is_of_limit = !field_equals(entry, "of", "");
@@ -285,78 +302,77 @@ static struct change_status file_change_status(struct listing *listing, json_t *
     const struct member *member = daemon_member(daemon, name_hash_text(node));
     uint64_t digest = 0;
     const bool in_contact = daemon_member_config_digest(daemon, member, &digest);
-    const bool committed = (uint64_t)field_number(entry, "epoch") <= daemon->configs.epoch;
+    const bool is_committed = (uint64_t)field_number(entry, "epoch") <= daemon->configs.epoch;
 
     /* A later edit on the same node replaces this one, and so does a committed one on any node. */
-    const json_t *later_on_node = exchange_later_entry_of_subject(listing, entry, "file", node);
+    const json_t *later_on_node = exchange_later_entry(listing, entry, "file", node);
     const json_t *later_commit = NULL;
-    if (needs_commit && committed) {
-        later_commit = exchange_later_entry_of_subject(listing, entry, "commit", "");
+    if (needs_commit && is_committed) {
+        later_commit = exchange_later_entry(listing, entry, "commit", "");
     }
 
     /* All settings other than limits share one subject. */
-    if (later_on_node != NULL && !is_of_limit && committed) {
-        return make_change_status(CHANGE_IN_FORCE, "unless a later file has changed it", "");
+    if (later_on_node != NULL && !is_of_limit && is_committed) {
+        return make_status(CHANGE_IN_FORCE, "unless a later file has changed it", "");
     }
     if (later_on_node != NULL || (later_commit != NULL && sets_other_limit(later_commit, entry))) {
         const char *note = is_of_limit ? "" : "by a later file, which may keep some of it";
-        return make_change_status("replaced", note, "");
+        return make_status("replaced", note, "");
     }
 
     const bool node_has_left = daemon->conf->clustered && member == NULL;
-    if (node_has_left && (!needs_commit || !committed)) {
-        return make_change_status("ended", "that host is no member", "");
+    if (node_has_left && (!needs_commit || !is_committed)) {
+        return make_status("ended", "that host is no member", "");
     }
-    if (!committed && (!in_contact || digest != daemon->configs.committed.digest)) {
+    if (!is_committed && (!in_contact || digest != daemon->configs.committed.digest)) {
         return status_of_uncommitted_file(listing, daemon, entry, node, in_contact);
     }
 
-    const json_t *override = json_object_get(listing->covered, field_text(entry, "of"));
+    const json_t *override = json_object_get(listing->in_force, field_text(entry, "of"));
     const bool is_overridden = override != NULL && is_of_limit;
-    return make_change_status(CHANGE_IN_FORCE, is_overridden ? "but now it is " : "",
-                              is_overridden ? log_format_int(field_number(override, "to")).text
-                                            : "");
+    return make_status(CHANGE_IN_FORCE, is_overridden ? "but now it is " : "",
+                       is_overridden ? log_format_int(field_number(override, "to")).text : "");
 }
 
-static struct change_status status_of_override_entry(struct listing *listing, json_t *entry) {
-    const json_t *later = exchange_later_entry_of_subject(listing, entry, "override", "");
-    const json_t *in_force = json_object_get(listing->covered, field_text(entry, "of"));
+static struct change_status judge_override_entry(struct listing *listing, json_t *entry) {
+    const json_t *later = exchange_later_entry(listing, entry, "override", "");
+    const json_t *in_force = json_object_get(listing->in_force, field_text(entry, "of"));
     const int64_t until = field_number(entry, "until");
 
     if (field_equals(entry, "kind", "clear")) {
         if (later != NULL) {
-            return make_change_status("replaced", "", "");
+            return plain_status("replaced");
         }
         if (in_force != NULL) {
-            return status_of_uncommitted_change(listing, false);
+            return status_of_uncommitted_change(listing, /* in_force = */ false);
         }
-        return make_change_status(CHANGE_IN_FORCE, "", "");
+        return plain_status(CHANGE_IN_FORCE);
     }
 
     const bool was_cut_short = later != NULL && field_number(later, "at_ms") / 1000 < until;
     if (was_cut_short) {
         const char *state = field_equals(later, "kind", "clear") ? "cleared" : "replaced";
-        return make_change_status(state, "", "");
+        return plain_status(state);
     }
     if (in_force != NULL && until > time(NULL)) {
-        return make_change_status("replaced", "", "");
+        return plain_status("replaced");
     }
-    return make_change_status("ended", "", "");
+    return plain_status("ended");
 }
 
 /* Return the status of an entry of the kind "add", "remove", "drain" or "resume". */
-static struct change_status node_change_status(struct listing *listing, json_t *entry) {
+static struct change_status judge_node_entry(struct listing *listing, json_t *entry) {
     const struct conf *committed = listing->daemon->configs.committed.conf;
     const struct conf_member *member = conf_member_find(committed, field_text(entry, "of"));
     const bool changes_members =
         field_equals(entry, "kind", "add") || field_equals(entry, "kind", "remove");
-    const char *subject = changes_members ? "member" : "drain";
+    const char *topic = changes_members ? "member" : "drain";
 
-    if (exchange_later_entry_of_subject(listing, entry, subject, "") != NULL) {
-        return make_change_status("replaced", "", "");
+    if (exchange_later_entry(listing, entry, topic, "") != NULL) {
+        return plain_status("replaced");
     }
     if (committed != NULL && field_equals(entry, "kind", "drain")) {
-        return make_change_status("ended", "", ""); /* the caller checks whether it is live */
+        return plain_status("ended"); /* unless judge_entry() finds it live */
     }
 
     bool is_committed;
@@ -367,64 +383,65 @@ static struct change_status node_change_status(struct listing *listing, json_t *
     }
 
     if (is_committed) {
-        return make_change_status(CHANGE_IN_FORCE, "", "");
+        return plain_status(CHANGE_IN_FORCE);
     }
     if (listing->daemon->configs.pending.conf != NULL) {
-        return status_of_uncommitted_change(listing, false);
+        return status_of_uncommitted_change(listing, /* in_force = */ false);
     }
-    return make_change_status("ended", "", "");
+    return plain_status("ended");
 }
 
-static struct change_status stated_usage_status(struct listing *listing, json_t *entry) {
-    if (exchange_later_entry_of_subject(listing, entry, "quota", "") != NULL) {
-        return make_change_status("replaced", "", "");
+static struct change_status judge_stated_usage_entry(struct listing *listing, json_t *entry) {
+    if (exchange_later_entry(listing, entry, "quota", "") != NULL) {
+        return plain_status("replaced");
     }
 
     const bool is_in_window = field_number(entry, "until") > time(NULL);
-    return make_change_status(is_in_window ? CHANGE_IN_FORCE : "ended", "", "");
+    return plain_status(is_in_window ? CHANGE_IN_FORCE : "ended");
 }
 
-static struct change_status status_by_kind(struct listing *listing, json_t *entry) {
+static struct change_status judge_entry_by_kind(struct listing *listing, json_t *entry) {
     if (field_equals(entry, "kind", "file")) {
-        return file_change_status(listing, entry);
+        return judge_file_entry(listing, entry);
     }
     if (field_equals(entry, "kind", "override") || field_equals(entry, "kind", "reply") ||
         field_equals(entry, "kind", "clear")) {
-        return status_of_override_entry(listing, entry);
+        return judge_override_entry(listing, entry);
     }
-    return node_change_status(listing, entry);
+    return judge_node_entry(listing, entry);
 }
 
-/* Call this for all entries, the newest first. */
-static struct change_status status_of_audit_entry(struct listing *listing, json_t *entry) {
+static struct change_status judge_entry(struct listing *listing, json_t *entry) {
     if (field_equals(entry, "kind", "quota")) {
-        return stated_usage_status(listing, entry);
+        return judge_stated_usage_entry(listing, entry);
     }
 
     /* Judge a live entry, too, so that it is noted as the later one of its subject. */
     const json_t *live = json_object_get(listing->live, field_text(entry, "id"));
-    const struct change_status change_status = status_by_kind(listing, entry);
+    const struct change_status change_status = judge_entry_by_kind(listing, entry);
     if (live != NULL) {
-        return make_change_status(field_text(live, "state"), field_text(live, "note"), "");
+        return make_status(field_text(live, "state"), field_text(live, "note"), "");
     }
     return change_status;
 }
 
 /* ---- the list ---- */
 
+/* Return the field "what" of a row as a new string, such as "mta1 drained". */
 static json_t *describe_audit_entry(const json_t *entry) {
-    static const char *const deeds[][2] = {{"drain", "drained"},
-                                           {"resume", "resumed"},
-                                           {"add", "added to the members"},
-                                           {"remove", "removed from the members"},
-                                           {"clear", "override cleared"}};
+    enum { KIND, PHRASE, COLUMNS };
+    static const char *const deeds[][COLUMNS] = {{"drain", "drained"},
+                                                 {"resume", "resumed"},
+                                                 {"add", "added to the members"},
+                                                 {"remove", "removed from the members"},
+                                                 {"clear", "override cleared"}};
     const char *subject = field_text(entry, "of");
     const bool has_from = json_object_get(entry, "from") != NULL;
     const bool has_to = json_object_get(entry, "to") != NULL;
 
     for (size_t i = 0; i < ARRAY_SIZE(deeds); i++) {
-        if (field_equals(entry, "kind", deeds[i][0])) {
-            return json_sprintf("%s %s", subject, deeds[i][1]);
+        if (field_equals(entry, "kind", deeds[i][KIND])) {
+            return json_sprintf("%s %s", subject, deeds[i][PHRASE]);
         }
     }
 
@@ -444,15 +461,20 @@ static json_t *describe_audit_entry(const json_t *entry) {
     return json_string(field_text(entry, "what"));
 }
 
-/* Make a row of the list. Copy only fields of the right type, because members wrote them. */
+/* Make a row of the list. Copy only fields of the right type, because other members wrote them. */
 static json_t *make_output_row(const json_t *entry, const struct change_status *change_status) {
     static const char *const texts[] = {"of", "counter", "user", "reason", "reply", "how"};
     static const char *const numbers[] = {"from", "to", "until"};
-    json_t *row = json_pack("{s:I, s:s, s:o, s:[s], s:s, s:o*}", "at",
-                            (json_int_t)(field_number(entry, "at_ms") / 1000), "kind",
-                            field_text(entry, "kind"), "what", describe_audit_entry(entry), "nodes",
-                            field_text(entry, "node"), "state", change_status->state, "note",
-                            text_json_if_nonempty(change_status->note));
+
+    /* clang-format off */
+    json_t *row = json_pack("{s:I, s:s, s:o, s:[s], s:s, s:o*}",
+        "at", (json_int_t)(field_number(entry, "at_ms") / 1000),
+        "kind", field_text(entry, "kind"),
+        "what", describe_audit_entry(entry),
+        "nodes", field_text(entry, "node"),
+        "state", change_status->state,
+        "note", text_json_if_nonempty(change_status->note));
+    /* clang-format on */
 
     for (size_t i = 0; i < ARRAY_SIZE(texts); i++) {
         set_field(row, texts[i], text_json_if_nonempty(field_text(entry, texts[i])));
@@ -464,24 +486,43 @@ static json_t *make_output_row(const json_t *entry, const struct change_status *
     return row;
 }
 
-/* Add the node of a file's row to a later row, if the same user has done the same there.
+/* Rows that agree in these fields can be merged. */
+static const char *const merge_fields[] = {"kind", "what",  "user", "reason",
+                                           "how",  "state", "note"};
+
+static bool is_same_edit(const json_t *later, const json_t *row) {
+    if (field_number(later, "at") - field_number(row, "at") >= MERGE_WITHIN_S) {
+        return false;
+    }
+
+    for (size_t i = 0; i < ARRAY_SIZE(merge_fields); i++) {
+        if (!field_equals(later, merge_fields[i], field_text(row, merge_fields[i]))) {
+            return false;
+        }
+    }
+    return true;
+}
+
+static bool lacks_node(const json_t *nodes, const json_t *node) {
+    for (size_t i = 0; i < json_array_size(nodes); i++) {
+        if (json_equal(json_array_get(nodes, i), node)) {
+            return false;
+        }
+    }
+    return true;
+}
+
+/* If this row is an edit of the file, and the same user has made the same edit on other nodes at
+ * about that time, add its node to the row of those.
  * @return false: there is no such row */
 static bool merge_into_identical_row(json_t *rows, const json_t *row) {
-    static const char *const same[] = {"kind", "what", "user", "reason", "how", "state", "note"};
     json_t *node = json_array_get(json_object_get(row, "nodes"), 0);
 
     for (size_t i = json_array_size(rows); field_equals(row, "kind", "file") && i > 0; i--) {
         const json_t *later = json_array_get(rows, i - 1);
         json_t *nodes = json_object_get(later, "nodes");
 
-        bool can_merge = field_number(later, "at") - field_number(row, "at") < TOGETHER_MS / 1000;
-        for (size_t j = 0; can_merge && j < ARRAY_SIZE(same); j++) {
-            can_merge = field_equals(later, same[j], field_text(row, same[j]));
-        }
-        for (size_t j = 0; can_merge && j < json_array_size(nodes); j++) {
-            can_merge = !json_equal(json_array_get(nodes, j), node);
-        }
-        if (can_merge) {
+        if (is_same_edit(later, row) && lacks_node(nodes, node)) {
             return json_array_insert(nodes, 0, node) == 0;
         }
     }
@@ -489,7 +530,8 @@ static bool merge_into_identical_row(json_t *rows, const json_t *row) {
 }
 
 /* Return the entries of the audit log, and those of live changes that it lacks, the newest first.
- * These are too old, or from a member of an earlier version. free() the array. */
+ * The log lacks a change that is too old, or that a member of an earlier version has made.
+ * @return an array to free(), which holds no references; NULL: out of memory */
 static json_t **collect_audit_entries(const struct listing *listing, size_t *count) {
     const struct audit_log *audit_log = &listing->daemon->auditor->audit_log;
     json_t **entries =
@@ -499,17 +541,19 @@ static json_t **collect_audit_entries(const struct listing *listing, size_t *cou
     json_t *entry;
 
     *count = 0;
-    for (size_t i = 0; entries != NULL && i < audit_log->count; i++) {
+    if (entries == NULL) {
+        json_decref(not_logged);
+        return NULL;
+    }
+
+    for (size_t i = 0; i < audit_log->count; i++) {
         entries[(*count)++] = audit_log->entry[i];
         (void)json_object_del(not_logged, field_text(audit_log->entry[i], "id"));
     }
-
-    if (entries != NULL) {
-        json_object_foreach(not_logged, id, entry) {
-            entries[(*count)++] = entry;
-        }
-        qsort(entries, *count, sizeof(json_t *), audit_log_compare_newest_first);
+    json_object_foreach(not_logged, id, entry) {
+        entries[(*count)++] = entry;
     }
+    qsort(entries, *count, sizeof(json_t *), audit_log_compare_newest_first);
 
     json_decref(not_logged);
     return entries;
@@ -521,10 +565,9 @@ static bool entry_matches_search(const json_t *entry, const char *find) {
            strcasestr(field_text(entry, "what"), find) != NULL;
 }
 
-/* Return whether a change is listed at any age: an override, throttle or drain that has not ended,
- * or any change that still waits. */
-static bool is_current(const struct listing *listing, json_t *const *entry,
-                       const struct change_status *change_status) {
+/* Return whether this is a live change, a drain that is in force, or a change that still waits. */
+static bool is_listed_at_any_age(const struct listing *listing, json_t *const *entry,
+                                 const struct change_status *change_status) {
     if (json_object_get(listing->live, field_text(*entry, "id")) != NULL) {
         return true;
     }
@@ -537,7 +580,7 @@ static bool is_current(const struct listing *listing, json_t *const *entry,
 
 json_t *daemon_audit_query(void *daemon, int64_t since, const char *find) {
     struct listing listing = {
-        .daemon = daemon, .live = json_object(), .covered = json_object(), .later = json_object()};
+        .daemon = daemon, .live = json_object(), .in_force = json_object(), .later = json_object()};
     json_t *rows = json_array();
     json_t **entries = NULL;
     size_t count = 0;
@@ -549,8 +592,8 @@ json_t *daemon_audit_query(void *daemon, int64_t since, const char *find) {
     }
 
     for (size_t i = 0; i < count; i++) {
-        const struct change_status change_status = status_of_audit_entry(&listing, entries[i]);
-        const bool is_too_old = !is_current(&listing, &entries[i], &change_status) &&
+        const struct change_status change_status = judge_entry(&listing, entries[i]);
+        const bool is_too_old = !is_listed_at_any_age(&listing, &entries[i], &change_status) &&
                                 field_number(entries[i], "at_ms") / 1000 < since;
         if (is_too_old || !entry_matches_search(entries[i], find)) {
             continue;
@@ -570,7 +613,7 @@ json_t *daemon_audit_query(void *daemon, int64_t since, const char *find) {
 
     free(entries);
     json_decref(listing.live);
-    json_decref(listing.covered);
+    json_decref(listing.in_force);
     json_decref(listing.later);
     return json_pack("{s:I, s:o, s:I}", "since", (json_int_t)since, "changes", rows, "left_out",
                      left_out);

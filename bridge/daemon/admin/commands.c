@@ -1,7 +1,14 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Dispatch the requests that arrive on the admin socket, by the table `commands`. Requests that
- * change overrides, drains or members are carried out in overrides/change_gossip.c.
+ * Dispatch the requests that the command `slotshare` sends to the admin socket of the bridge.
+ *
+ * A request and its reply are JSON objects. The table `commands` at the end has a function for each
+ * request, which adds its fields to the reply. To refuse a request, it calls
+ * admin_add_error_to_reply(). The larger answers have files of their own, and requests that change
+ * overrides, drains or members are carried out in overrides/.
+ *
+ * A *pushed* file is a configuration that another member has sent with `reload --all`, and that
+ * this node uses in place of its own (config/push.h).
  */
 #include <stdlib.h>
 #include <string.h>
@@ -21,7 +28,8 @@
 #include "bridge/daemon/status/publish.h"
 #include "shm/monitor/bridge_reply.h"
 
-/* Add the absolute path of the configuration, and of the file of a member that replaces it. */
+/* Add the absolute path of the configuration file. With `pushed`, also add that of the pushed
+ * file. */
 static void add_config_paths(const struct daemon *daemon, bool pushed, json_t *reply) {
     char *path = realpath(daemon->config_path, NULL);
 
@@ -31,9 +39,11 @@ static void add_config_paths(const struct daemon *daemon, bool pushed, json_t *r
     free(path);
 }
 
-/* Say what this node's file would undo, and refuse to send such a file. @return false: refused */
-static bool check_pushed_file_undoes_no_change(struct daemon *daemon, const json_t *request,
-                                               json_t *reply) {
+/* If the local file would undo changes of a pushed one, list them in the reply. Refuse to send such
+ * a file to all members, unless the request says "force".
+ * @param request  NULL: only list them
+ * @return false: refused */
+static bool report_reverted_changes(struct daemon *daemon, const json_t *request, json_t *reply) {
     char reverts[1000];
 
     if (!daemon_describe_reverted_changes(daemon, reverts, sizeof reverts)) {
@@ -56,7 +66,7 @@ static bool check_pushed_file_undoes_no_change(struct daemon *daemon, const json
 static void answer_status(struct daemon *daemon, const json_t *request, json_t *reply) {
     add_config_paths(daemon, daemon->push.used, reply);
     if (field_is_true(request, "reverts")) { /* only on request, because it parses three files */
-        (void)check_pushed_file_undoes_no_change(daemon, NULL, reply);
+        (void)report_reverted_changes(daemon, /* request = */ NULL, reply);
     }
     admin_add_status(daemon, reply);
 }
@@ -85,7 +95,7 @@ static void add_reload_outcome(const struct daemon *daemon, struct reload_outcom
     conf_errors_free(&outcome->errors);
 }
 
-static struct conf_note author_and_reason_of_request(const json_t *request) {
+static struct conf_note note_of_request(const json_t *request) {
     struct conf_note note;
     conf_set_user_and_reason(&note, field_text(request, "user"), field_text(request, "reason"));
     return note;
@@ -105,7 +115,7 @@ static void answer_restart_needed(struct daemon *daemon, const json_t *request, 
 }
 
 /* Only the bridge knows the members that the file lacks, and some warnings depend on them. */
-static void add_config_warnings_to_reply(struct daemon *daemon, json_t *reply) {
+static void add_config_warnings(struct daemon *daemon, json_t *reply) {
     struct config_version file;
 
     if (config_version_read(&file, daemon->config_path, NULL) == 0 &&
@@ -123,7 +133,7 @@ static void answer_reload(struct daemon *daemon, const json_t *request, json_t *
     struct reload_outcome outcome;
     const bool to_all_members = field_is_true(request, "all");
 
-    if (!check_pushed_file_undoes_no_change(daemon, request, reply)) {
+    if (!report_reverted_changes(daemon, request, reply)) {
         return;
     }
 
@@ -134,30 +144,31 @@ static void answer_reload(struct daemon *daemon, const json_t *request, json_t *
         &outcome);
 
     if (outcome.result != RELOAD_REFUSED) {
-        const struct conf_note note = author_and_reason_of_request(request);
+        const struct conf_note note = note_of_request(request);
         daemon_audit_config_file_changes(daemon, &note, to_all_members ? "reload --all" : "");
     }
     if (to_all_members && outcome.result != RELOAD_REFUSED) {
         daemon_push_begin(daemon);
     }
-    add_config_warnings_to_reply(daemon, reply);
+    add_config_warnings(daemon, reply);
     add_reload_outcome(daemon, &outcome, reply);
 }
 
 static void answer_reload_dry_run(struct daemon *daemon, const json_t *request, json_t *reply) {
     struct reload_outcome outcome;
 
-    if (!check_pushed_file_undoes_no_change(daemon, request, reply)) {
+    if (!report_reverted_changes(daemon, request, reply)) {
         return;
     }
 
     daemon_reload_dry_run(daemon, field_is_true(request, "no_limits"), &outcome);
     add_reload_outcome(daemon, &outcome, reply);
-    add_config_warnings_to_reply(daemon, reply);
+    add_config_warnings(daemon, reply);
     (void)json_object_del(reply, "result"); /* nothing was loaded */
 }
 
-static void answer_change_request(struct daemon *daemon, const json_t *request, json_t *reply) {
+/* Change overrides, drains or members: see daemon_apply_operator_changes(). */
+static void answer_change(struct daemon *daemon, const json_t *request, json_t *reply) {
     struct reload_outcome outcome;
 
     if (daemon_apply_operator_changes(daemon, request, reply, &outcome)) {
@@ -165,7 +176,8 @@ static void answer_change_request(struct daemon *daemon, const json_t *request, 
     }
 }
 
-static void answer_declare_dead(struct daemon *daemon, const json_t *request, json_t *reply) {
+/* An operator vouches that a member is dead: {"member": NAME}. */
+static void answer_member_dead(struct daemon *daemon, const json_t *request, json_t *reply) {
     const char *name = json_string_value(json_object_get(request, "member"));
     const size_t length = name != NULL ? strlen(name) : 0;
     const bool is_valid_name = length > 0 && length <= SLOTSHARE_BINDING_MAX;
@@ -190,7 +202,7 @@ static void answer_declare_dead(struct daemon *daemon, const json_t *request, js
 /* ---- all commands ---- */
 
 /* The latest log events: {"after": NUMBER}. */
-static void answer_log_events_query(struct daemon *daemon, const json_t *request, json_t *reply) {
+static void answer_events(struct daemon *daemon, const json_t *request, json_t *reply) {
     const int64_t after = field_number(request, "after");
     set_field(reply, "events",
               event_ring_json(daemon->log->events, after > 0 ? (uint64_t)after : 0));
@@ -212,7 +224,7 @@ static void answer_history(struct daemon *daemon, const json_t *request, json_t 
 }
 
 /* Who changed what: {"since": SECONDS, "find": TEXT}, both optional. */
-static void answer_audit_log_query(struct daemon *daemon, const json_t *request, json_t *reply) {
+static void answer_changes(struct daemon *daemon, const json_t *request, json_t *reply) {
     json_t *changes =
         daemon_audit_query(daemon, field_number(request, "since"), field_text(request, "find"));
 
@@ -221,13 +233,14 @@ static void answer_audit_log_query(struct daemon *daemon, const json_t *request,
     }
 }
 
-/* A command has changed the segment: {"kind", "of", "user", "reason"}, as in struct attribution. */
-static void answer_record_change_author(struct daemon *daemon, const json_t *request,
-                                        json_t *reply) {
+/* Name the user of a command that has changed the segment directly, for the audit log: {"kind",
+ * "of", "user", "reason"}, as in struct attribution. */
+static void answer_sign(struct daemon *daemon, const json_t *request, json_t *reply) {
     (void)reply;
-    daemon_audit_record_change_author(
-        daemon, &(struct attribution){field_text(request, "kind"), field_text(request, "of"),
-                                      author_and_reason_of_request(request)});
+    daemon_audit_record_change_author(daemon,
+                                      &(struct attribution){.kind = field_text(request, "kind"),
+                                                            .of = field_text(request, "of"),
+                                                            .note = note_of_request(request)});
 }
 
 static const struct {
@@ -235,22 +248,22 @@ static const struct {
     void (*answer)(struct daemon *daemon, const json_t *request, json_t *reply);
     bool on_single_host; /* false: only in a cluster */
 } commands[] = {
-    {"status", answer_status, false},
-    {"reload", answer_reload, false},
-    {"reload-dry-run", answer_reload_dry_run, false},
-    {"change", answer_change_request, false},
-    {"member-dead", answer_declare_dead, false},
-    {"nodes", admin_answer_nodes, true},
-    {"quotas", admin_answer_quotas, true},
-    {"set-used", stated_usage_answer_begin, true},
-    {"set-used-result", stated_usage_answer_result, true},
-    {"from", admin_answer_node_counters, false},
-    {"files", admin_answer_files, false},
-    {"events", answer_log_events_query, true},
-    {"history", answer_history, true},
-    {"changes", answer_audit_log_query, true},
-    {"sign", answer_record_change_author, true},
-    {"restart-needed", answer_restart_needed, true},
+    {"status", answer_status, .on_single_host = false},
+    {"reload", answer_reload, .on_single_host = false},
+    {"reload-dry-run", answer_reload_dry_run, .on_single_host = false},
+    {"change", answer_change, .on_single_host = false},
+    {"member-dead", answer_member_dead, .on_single_host = false},
+    {"nodes", admin_answer_nodes, .on_single_host = true},
+    {"quotas", admin_answer_quotas, .on_single_host = true},
+    {"set-used", stated_usage_answer_begin, .on_single_host = true},
+    {"set-used-result", stated_usage_answer_result, .on_single_host = true},
+    {"from", admin_answer_node_counters, .on_single_host = false},
+    {"files", admin_answer_files, .on_single_host = false},
+    {"events", answer_events, .on_single_host = true},
+    {"history", answer_history, .on_single_host = true},
+    {"changes", answer_changes, .on_single_host = true},
+    {"sign", answer_sign, .on_single_host = true},
+    {"restart-needed", answer_restart_needed, .on_single_host = true},
 };
 
 /* Return the index of a command; ARRAY_SIZE(commands): there is no such command. */
@@ -263,25 +276,26 @@ static size_t find_command(const char *name) {
     return i;
 }
 
+/* Answer only one request in each call, so that the members are served in between. */
 void daemon_answer_admin_command(struct daemon *daemon) {
     json_t *request;
     const char *name;
 
     daemon_read_clock(daemon);
     if (!admin_receive(daemon->admin, &request, &name)) {
-        return; /* one at a time; members are served in between */
+        return;
     }
 
     json_t *reply = json_object();
-    const size_t i = find_command(name);
-    if (i == ARRAY_SIZE(commands)) {
+    const size_t command = find_command(name);
+    if (command == ARRAY_SIZE(commands)) {
         admin_add_error_to_reply(reply,
                                  "no such command: use the slotshare program of this version");
-    } else if (!commands[i].on_single_host && !daemon->conf->clustered) {
+    } else if (!commands[command].on_single_host && !daemon->conf->clustered) {
         admin_add_error_to_reply(
             reply, "%s: this is for clusters, and this bridge is of a single host", name);
     } else {
-        commands[i].answer(daemon, request, reply);
+        commands[command].answer(daemon, request, reply);
     }
 
     status_publish(daemon); /* so that the next command shows what this one has changed */

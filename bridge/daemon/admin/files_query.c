@@ -1,8 +1,14 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * The admin command "files", which returns the committed configuration so that a joining host can
- * start with it. The bridge stores the main file and its drop-ins as one text, so this splits them
- * again.
+ * start with it. The bridge stores the main file and its drop-ins as one text, in which a line that
+ * begins with FILES_MARK precedes each drop-in:
+ *
+ *     ...the main file...
+ *     ;; file /etc/slotshare/conf.d/gmail.ini
+ *     ...that drop-in...
+ *
+ * This file splits the text again. files_query.h has the format of the reply.
  */
 #include "bridge/daemon/admin/files_query.h"
 
@@ -11,6 +17,7 @@
 
 #include "conf/base/parser.h"
 
+/* Return the bytes from `begin` up to `end` as a new string of hex digits; NULL: out of memory. */
 static json_t *to_hex_json(const char *begin, const char *end) {
     static const char digits[] = "0123456789abcdef";
     const size_t size = (size_t)(end - begin);
@@ -28,9 +35,7 @@ static json_t *to_hex_json(const char *begin, const char *end) {
     return out;
 }
 
-/* Undo conf_read_with_drop_ins(), which joins the files and puts a line with its path before each
- * drop-in.
- * @return NULL: out of memory */
+/* Undo conf_read_with_drop_ins(). @return a new array of {"name", "text"}; NULL: out of memory */
 static json_t *split_config_into_files(const char *text, const char *end) {
     static const char mark[] = "\n" FILES_MARK;
     json_t *files = json_array();

@@ -1,8 +1,13 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Answer the admin commands "nodes" and "from", and /nodes.json of the status page. They show how
- * many slots each node uses, and why slots are not moving, such as a node that is silent or still
- * draining.
+ * Answer the admin commands "nodes" and "from", and /nodes.json of the status page.
+ *
+ * "nodes" shows how many slots each node uses, of one counter or of all together. Its list "waits"
+ * says in sentences why slots are not moving, such as a node that is silent or still draining.
+ * "from" shows all counters of one node.
+ *
+ * The numbers come from the status model (status/model.h) and from the usage that the members
+ * gossip. Nothing here changes the state of the protocol.
  */
 #include <stdarg.h>
 #include <string.h>
@@ -11,24 +16,30 @@
 #include "bridge/daemon/admin/reply.h"
 #include "bridge/daemon/base/members.h"
 
-enum { COUNTERS_MAX = 5000 }; /* of one node in one reply */
+enum {
+    COUNTERS_MAX = 5000, /* of one node in one reply */
+    NO_SHARE = -1,       /* the share of a node is not known */
+    NO_LIMIT = -1,       /* a counter has no limit, or it is not known */
+    NO_END = 0,          /* nobody knows when a wait ends */
+};
 
 /* ---- what a node has in use ---- */
 
-/* A node and its usage of one counter, or the sum of all. */
-struct node {
+/* A node and its usage of one counter, or of all together. */
+struct node_usage {
     const struct member_status *status;
     struct member_usage usage;
     bool reported; /* the node has reported this usage */
 };
 
-/* counter: NULL: sum of all, without a share. */
-static struct node read_node_usage(const struct daemon *daemon, const struct member_status *status,
-                                   const char *counter) {
-    struct node node = {.status = status, .usage = status->usage, .reported = status->usage_known};
+/* @param counter  NULL: the sum of all counters, which has no share */
+static struct node_usage read_node_usage(const struct daemon *daemon,
+                                         const struct member_status *status, const char *counter) {
+    struct node_usage node = {
+        .status = status, .usage = status->usage, .reported = status->usage_known};
 
     if (counter != NULL) {
-        node.usage = (struct member_usage){.share = -1};
+        node.usage = (struct member_usage){.share = NO_SHARE};
         node.reported =
             member_usage(daemon->totals, counter, status->member->place, daemon->now, &node.usage);
     }
@@ -42,20 +53,21 @@ static void add_usage_fields(json_t *out, const struct member_usage *usage) {
     set_field(out, "oldest_ms", json_integer((json_int_t)usage->oldest_ms));
 }
 
-static json_t *node_json(const struct daemon *daemon, const struct node *node) {
+static json_t *node_json(const struct daemon *daemon, const struct node_usage *node) {
     static const char *const states[] = {[CONTACT_SELF] = NODE_STATE_SELF,
                                          [CONTACT_CONNECTED] = NODE_STATE_CONNECTED,
                                          [CONTACT_SILENT] = NODE_STATE_SILENT,
                                          [CONTACT_NEVER] = NODE_STATE_NO_CONTACT};
     const struct member_status *status = node->status;
-    const bool received = status->contact == CONTACT_CONNECTED || status->contact == CONTACT_SILENT;
+    const bool was_heard =
+        status->contact == CONTACT_CONNECTED || status->contact == CONTACT_SILENT;
     json_t *out = json_object();
 
     set_field(out, "name", text_to_json_string(status->member->name));
     set_field(out, "state", json_string(states[status->contact]));
     set_field(out, "role", json_string(status->role));
     set_field(out, "silent_ms",
-              json_integer(received ? (json_int_t)(daemon->now - status->protocol.received) : -1));
+              json_integer(was_heard ? (json_int_t)(daemon->now - status->protocol.received) : -1));
     set_field(out, "session", json_boolean(status->session));
     add_usage_fields(out, &node->usage);
     return out;
@@ -63,15 +75,16 @@ static json_t *node_json(const struct daemon *daemon, const struct node *node) {
 
 /* ---- nodes: what the cluster waits for ---- */
 
-/* until: on control_now()'s clock; 0: unknown. */
+/* Append {"what": SENTENCE, "until_ms": TIME} to the list of waits. TIME is on the wall clock, and
+ * 0 if the end is unknown or has passed.
+ * @param until  when the wait ends, on control_now()'s clock; or NO_END */
 __attribute__((format(printf, 4, 5))) static void add_wait_reason(const struct daemon *daemon,
-                                                                  json_t *list, uint64_t until,
+                                                                  json_t *waits, uint64_t until,
                                                                   const char *format, ...) {
     char what[1600];
     va_list args;
 
     va_start(args, format);
-
     /* NOLINTNEXTLINE(clang-analyzer-valist.Uninitialized): va_start() is above */
     (void)vsnprintf(what, sizeof what, format, args);
     va_end(args);
@@ -79,18 +92,18 @@ __attribute__((format(printf, 4, 5))) static void add_wait_reason(const struct d
     const int64_t left_ms = (int64_t)daemon_ms_until(daemon, until);
     const json_int_t wall_ms = left_ms > 0 ? clock_read_ms(CLOCK_REALTIME) + left_ms : 0;
     (void)json_array_append_new(
-        list, json_pack("{s:o, s:I}", "what", text_to_json_string(what), "until_ms", wall_ms));
+        waits, json_pack("{s:o, s:I}", "what", text_to_json_string(what), "until_ms", wall_ms));
 }
 
-static void add_draining_member_wait_reason(const struct daemon *daemon, const struct node *node,
-                                            json_t *list) {
+static void add_draining_member_wait_reason(const struct daemon *daemon,
+                                            const struct node_usage *node, json_t *waits) {
     const struct core_timers *timers = &daemon->timers;
     const uint64_t end = node->usage.drain_end;
     const int excess = (int)(node->usage.in_use - node->usage.share);
 
-    if (!node->usage.drains) { /* bridges of older versions do not send it */
+    if (!node->usage.drains) { /* bridges of older versions do not say when a drain ends */
         add_wait_reason(
-            daemon, list, 0,
+            daemon, waits, NO_END,
             "%s drains: it holds %d above its share, and its workers end these within %u s of "
             "when it became smaller",
             node->status->member->name, excess, (timers->drain + timers->grace) / 1000);
@@ -99,72 +112,75 @@ static void add_draining_member_wait_reason(const struct daemon *daemon, const s
 
     const char *expectation = end > daemon->now ? "are to end the first of these by then"
                                                 : "should have ended these by now";
-    add_wait_reason(daemon, list, end, "%s drains: it holds %d above its share, and its workers %s",
+    add_wait_reason(daemon, waits, end,
+                    "%s drains: it holds %d above its share, and its workers %s",
                     node->status->member->name, excess, expectation);
 }
 
 static void add_silent_member_wait_reason(const struct daemon *daemon,
                                           const struct member_status *status, bool is_rate_limit,
-                                          json_t *list) {
+                                          json_t *waits) {
     const char *name = status->member->name;
     const uint64_t gone_at = status->protocol.received + daemon_member_expiry_ms(daemon);
 
     if (status->condition != CONDITION_UNKNOWN && status->condition != CONDITION_DOWN) {
-        add_wait_reason(daemon, list, 0,
+        add_wait_reason(daemon, waits, NO_END,
                         "%s runs, but this host does not hear it: what it holds is not shown here",
                         name);
     } else if (status->contact == CONTACT_NEVER) {
-        add_wait_reason(daemon, list, 0,
+        add_wait_reason(daemon, waits, NO_END,
                         "%s has never been connected: what it may hold is not given to others",
                         name);
     } else if (is_rate_limit) {
-        add_wait_reason(daemon, list, 0,
+        add_wait_reason(daemon, waits, NO_END,
                         "%s is silent: what it may have sent counts for one window, and its "
                         "reserve is kept for it",
                         name);
     } else if (daemon->now < gone_at) {
-        add_wait_reason(daemon, list, gone_at,
+        add_wait_reason(daemon, waits, gone_at,
                         "%s is silent: what it may hold above its reserve is released then", name);
     } else {
-        add_wait_reason(daemon, list, 0,
+        add_wait_reason(daemon, waits, NO_END,
                         "%s is lost: only its reserve is kept for it, until it is back or removed",
                         name);
     }
 }
 
-static void add_wait_reasons_of_node(const struct daemon *daemon, const struct node *node,
-                                     bool is_rate_limit, json_t *list) {
+static void add_wait_reasons_of_node(const struct daemon *daemon, const struct node_usage *node,
+                                     bool is_rate_limit, json_t *waits) {
     const struct member_status *status = node->status;
 
     if (status_is_silent(status) && !status->witness) {
-        add_silent_member_wait_reason(daemon, status, is_rate_limit, list);
+        add_silent_member_wait_reason(daemon, status, is_rate_limit, waits);
         return;
     }
 
     if (!status->session && !status->witness && (node->reported || status->member->self)) {
-        add_wait_reason(daemon, list, 0,
+        add_wait_reason(daemon, waits, NO_END,
                         "%s has no session: it keeps to its reserve until a coordinator admits it",
                         node->status->member->name);
     }
 
     /* Mail that a rate limit has counted cannot be drained like a connection. */
     if (!is_rate_limit && node->usage.share >= 0 && node->usage.in_use > node->usage.share) {
-        add_draining_member_wait_reason(daemon, node, list);
+        add_draining_member_wait_reason(daemon, node, waits);
     }
 }
 
-/* @param limit    -1: none, or unknown
- * @param wanting  the number of nodes that use or request slots
- * @param asking   the number of nodes that request more than they have */
-static void add_wait_reasons_of_cluster(struct daemon *daemon, int32_t limit, uint32_t wanting,
-                                        uint32_t asking, json_t *list) {
+/* Add the waits that are not about one node.
+ * @param limit  the limit on connections, or NO_LIMIT
+ * @param nodes_with_demand  how many use or request slots
+ * @param nodes_lacking_slots  how many request more than they have */
+static void add_wait_reasons_of_cluster(struct daemon *daemon, int32_t limit,
+                                        uint32_t nodes_with_demand, uint32_t nodes_lacking_slots,
+                                        json_t *waits) {
     const struct configs *configs = &daemon->configs;
     const char *awaited = daemon->status.waits_for;
     char difference[300];
 
     if (daemon_coordinator(daemon) == 0) {
         add_wait_reason(
-            daemon, list, 0,
+            daemon, waits, NO_END,
             "there is no coordinator: shares do not change until a majority of the members is "
             "connected");
     }
@@ -173,51 +189,53 @@ static void add_wait_reasons_of_cluster(struct daemon *daemon, int32_t limit, ui
         conf_describe_differences(configs->committed.conf, configs->pending.conf, difference,
                                   sizeof difference);
         add_wait_reason(
-            daemon, list, 0,
+            daemon, waits, NO_END,
             "a change is not committed yet, so the %s of both limits counts; it waits for %s: "
             "%s",
             daemon->status.raises ? "higher" : "lower",
             awaited[0] != '\0' ? awaited : "the coordinator", difference);
     }
-    if (limit > 0 && asking > 0 && wanting > (uint32_t)limit) {
+    if (limit > 0 && nodes_lacking_slots > 0 && nodes_with_demand > (uint32_t)limit) {
         add_wait_reason(
-            daemon, list, 0,
+            daemon, waits, NO_END,
             "%u hosts want slots and there are %d: they take turns of at most %u s, and a slot "
             "moves when its connection ends",
-            wanting, (int)limit, daemon->timers.rotation / 1000);
+            nodes_with_demand, (int)limit, daemon->timers.rotation / 1000);
     }
 }
 
-/* counter: NULL: the sum of all. */
+/* Add "nodes" and "waits" to a reply, and "quota" if the counter is a rate limit.
+ * @param counter  NULL: the sum of all counters */
 static void list_usage_by_node(struct daemon *daemon, const char *counter, json_t *reply) {
     json_t *nodes = json_array();
     json_t *waits = json_array();
-    uint32_t wanting = 0;
-    uint32_t asking = 0;
-    struct ruleset_match match = {.limit = -1};
+    uint32_t nodes_with_demand = 0;
+    uint32_t nodes_lacking_slots = 0;
+    struct ruleset_match match = {.limit = NO_LIMIT};
 
     if (counter != NULL && daemon->serving) {
         const struct ruleset rules = control_rules(daemon->control);
         const bool known = ruleset_resolve_counter(&rules, counter, &match) == SLOTSHARE_OK;
-        match = known ? match : (struct ruleset_match){.limit = -1};
+        match = known ? match : (struct ruleset_match){.limit = NO_LIMIT};
     }
 
     status_refresh(daemon);
     status_each_member(&daemon->status, each) {
-        const struct node node = read_node_usage(daemon, each, counter);
+        const struct node_usage node = read_node_usage(daemon, each, counter);
         if (node.usage.wants > 0) {
-            wanting++;
+            nodes_with_demand++;
         }
         if (node.usage.wants > node.usage.in_use) {
-            asking++;
+            nodes_lacking_slots++;
         }
         (void)json_array_append_new(nodes, node_json(daemon, &node));
-        add_wait_reasons_of_node(daemon, &node, match.seconds != 0, waits);
+        add_wait_reasons_of_node(daemon, &node, /* is_rate_limit = */ match.seconds != 0, waits);
     }
 
     if (daemon->conf->clustered) {
-        const int32_t connection_limit = match.seconds == 0 ? match.limit : -1;
-        add_wait_reasons_of_cluster(daemon, connection_limit, wanting, asking, waits);
+        const int32_t connection_limit = match.seconds == 0 ? match.limit : NO_LIMIT;
+        add_wait_reasons_of_cluster(daemon, connection_limit, nodes_with_demand,
+                                    nodes_lacking_slots, waits);
     }
 
     set_field(reply, "nodes", nodes);
@@ -258,16 +276,16 @@ static void add_counter_to_listing(const char *name, const struct member_usage *
 }
 
 static void refuse_unknown_node(const struct daemon *daemon, const char *name, json_t *reply) {
-    char text[1800] = "";
+    char members[1800] = "";
     int length = 0;
 
     daemon_each_member(daemon, member) {
-        if (length < (int)sizeof text) {
-            length += snprintf(text + length, sizeof text - (size_t)length, "%s %s",
+        if (length < (int)sizeof members) {
+            length += snprintf(members + length, sizeof members - (size_t)length, "%s %s",
                                length > 0 ? "," : "", member->name);
         }
     }
-    admin_add_error_to_reply(reply, "%.200s: no such member; there are%s", name, text);
+    admin_add_error_to_reply(reply, "%.200s: no such member; there are%s", name, members);
 }
 
 void admin_answer_node_counters(struct daemon *daemon, const json_t *request, json_t *reply) {
@@ -286,7 +304,7 @@ void admin_answer_node_counters(struct daemon *daemon, const json_t *request, js
     }
 
     struct listing listing = {.list = json_array()};
-    const struct node node = read_node_usage(daemon, found, NULL);
+    const struct node_usage node = read_node_usage(daemon, found, /* counter = */ NULL);
     usage_visit_counters_of_member(daemon->totals, found->member->place, daemon->now,
                                    add_counter_to_listing, &listing);
     set_field(reply, "node", node_json(daemon, &node));

@@ -1,6 +1,16 @@
 /* SPDX-License-Identifier: MIT */
-/* Break a rate limit down into what was sent, what is only assumed, and what is set aside, with the
- * reasons. quota_view.h has the format. */
+/*
+ * Explain where the capacity of a rate limit has gone. quota_view.h has the format of this
+ * *breakdown*, which has three numbers:
+ * - *sent*: events that the members have counted.
+ * - *assumed*: events that a member counts although it only may have sent them, after a crash or a
+ *   lost state, or for a member that has left.
+ * - *set aside*: capacity that no member in contact counts or may use. It is the quarantined part
+ *   of a node that has come or gone, or the part of a silent member.
+ *
+ * Each assumption, and each cause for setting a part aside, gets a *reason* with a sentence for the
+ * operator. The result only serves monitoring.
+ */
 #include "bridge/daemon/admin/quota_view.h"
 
 #include <string.h>
@@ -10,24 +20,30 @@
 
 enum {
     CANDIDATES = 32, /* the command "quotas" looks at so many of the most used quotas */
-    LISTED_MAX = 5,  /* ... and lists at most so many */
+    LISTED_MAX = 5,  /* the most quotas that it lists */
+    SET_ASIDE = 0,   /* as the `assumed` of add_reason() */
 };
 
+/* A breakdown while it is computed. */
 struct breakdown {
     struct daemon *daemon;
     struct ruleset_match match;
-    int64_t counted, assumed;
+    int64_t counted;      /* the events that all members count */
+    int64_t assumed;      /* the part of `counted` that is only assumed */
     int64_t rest;         /* the part of the limit that no member in contact counts or may send */
     uint64_t released_at; /* as stated_usage_released_at() */
     json_t *reasons;
 };
 
-/* A reason: its word for programs, and what follows the name of the node in a sentence. */
 struct cause {
-    const char *word, *why;
+    const char *word; /* for programs */
+    const char *why;  /* what follows the name of the node in a sentence */
 };
 
-/* Add a reason why a part of the quota cannot be used. assumed: 0 for a part that is set aside */
+/* Add a reason why a part of the quota cannot be used.
+ * @param node     "": this single host
+ * @param assumed  the number of events that the node assumes, or SET_ASIDE
+ * @param left_ms  how long the reason lasts; 0: it has no end */
 static void add_reason(struct breakdown *breakdown, const char *node, struct cause cause,
                        int32_t assumed, uint64_t left_ms) {
     char why[PROBLEM_PART_MAX];
@@ -36,11 +52,15 @@ static void add_reason(struct breakdown *breakdown, const char *node, struct cau
 
     const json_int_t until = left_ms > 0 ? daemon_quota_expiry_time(left_ms) : 0;
     const char *kind = assumed > 0 ? "assumed" : "set-aside";
-    (void)json_array_append_new(
-        breakdown->reasons,
-        json_pack("{s:s, s:o, s:o*, s:s, s:I, s:o}", "kind", kind, "node",
-                  text_to_json_string(node), "count", assumed > 0 ? json_integer(assumed) : NULL,
-                  "cause", cause.word, "until", until, "why", text_to_json_string(why)));
+    /* clang-format off */
+    (void)json_array_append_new(breakdown->reasons, json_pack("{s:s, s:o, s:o*, s:s, s:I, s:o}",
+        "kind", kind,
+        "node", text_to_json_string(node),
+        "count", assumed > 0 ? json_integer(assumed) : NULL,
+        "cause", cause.word,
+        "until", until,
+        "why", text_to_json_string(why)));
+    /* clang-format on */
 }
 
 /* ---- what the members count ---- */
@@ -74,7 +94,8 @@ static int32_t add_own_usage(struct breakdown *breakdown) {
     return counter.in_use;
 }
 
-/* A member that reports no usage of a counter has its base share. */
+/* Add what each member counts, and subtract from `rest` what it counts or may still send. A member
+ * that reports no usage of the counter has its base share. */
 static void add_usage_of_members(struct breakdown *breakdown, const struct share_holders *holders) {
     const struct daemon *daemon = breakdown->daemon;
     const uint64_t hash = name_hash(breakdown->match.counter, breakdown->match.length);
@@ -88,9 +109,10 @@ static void add_usage_of_members(struct breakdown *breakdown, const struct share
         if (member->self) {
             usage.in_use = add_own_usage(breakdown);
         } else {
-            add_sent_and_assumed_usage(
-                breakdown, member->name, usage.in_use,
-                (struct control_assumed_sum){usage.assumed, usage.assumed_cause, usage.assumed_ms});
+            add_sent_and_assumed_usage(breakdown, member->name, usage.in_use,
+                                       (struct control_assumed_sum){.count = usage.assumed,
+                                                                    .cause = usage.assumed_cause,
+                                                                    .left_ms = usage.assumed_ms});
         }
 
         const bool can_send = usage.share > usage.in_use && !status_is_silent(each);
@@ -101,11 +123,13 @@ static void add_usage_of_members(struct breakdown *breakdown, const struct share
 
 /* ---- what is set aside ---- */
 
-static bool any_part_is_uncounted(const struct core_notes *notes, uint64_t window) {
+/* Return whether some quarantined node may have sent mail within the window that no member
+ * counts. */
+static bool any_part_is_uncounted(const struct core_notes *notes, uint64_t window_ms) {
     bool found = false;
 
     for (uint32_t i = 0; i < notes->quarantined; i++) {
-        if (!found && notes->quarantine_age[i].uncounted < window) {
+        if (!found && notes->quarantine_age[i].uncounted < window_ms) {
             found = true;
         }
     }
@@ -115,36 +139,37 @@ static bool any_part_is_uncounted(const struct core_notes *notes, uint64_t windo
 /* Rules 44, 53 and 55: the part of a node that has come or gone is quarantined while it is younger
  * than the window. A part that was handed over is free as soon as all holders have reported, so it
  * is named only if it has outlasted the commit that should have ended its quarantine. */
-static void add_quarantined_quota_shares(struct breakdown *breakdown) {
-    enum { ENDED_MS = 120000 };
+static void add_reasons_for_quarantines(struct breakdown *breakdown) {
+    enum { OVERDUE_MS = 120000 }; /* a part that was handed over should be free by then */
     static const struct cause left = {"left", "has left without handing over what it had sent"};
     static const struct cause unbounded = {
         "left-unbounded", "has left without handing over what it had sent, which can be all of it"};
     static const struct cause moved = {"moved", "has come or gone within the window"};
     const struct daemon *daemon = breakdown->daemon;
     const struct conf *committed = daemon->configs.committed.conf;
-    const uint64_t window = conf_padded_window_ms(breakdown->match.seconds);
+    const uint64_t window_ms = conf_padded_window_ms(breakdown->match.seconds);
     struct core_notes notes;
 
     core_notes(daemon->core, daemon->now, &notes);
 
     /* While any part is uncounted, counted parts stay quarantined, but they are handed out. */
-    const bool uncounted = any_part_is_uncounted(&notes, window);
+    const bool any_uncounted = any_part_is_uncounted(&notes, window_ms);
     for (uint32_t i = 0; i < notes.quarantined && i < committed->quarantined_count; i++) {
         const struct core_quarantine_age *ages = &notes.quarantine_age[i];
-        if (ages->uncounted < window) {
-            add_reason(breakdown, committed->quarantined[i], ages->bound != 0 ? left : unbounded, 0,
-                       window - ages->uncounted);
+        if (ages->uncounted < window_ms) {
+            add_reason(breakdown, committed->quarantined[i], ages->bound != 0 ? left : unbounded,
+                       SET_ASIDE, window_ms - ages->uncounted);
             continue;
         }
-        if (ages->changed >= window) {
+        if (ages->changed >= window_ms) {
             continue;
         }
 
         const bool is_handed_over = breakdown->match.seconds > CONF_SECONDS_STORED;
-        const bool is_overdue = ages->changed > ENDED_MS && !uncounted;
+        const bool is_overdue = ages->changed > OVERDUE_MS && !any_uncounted;
         if (!is_handed_over || is_overdue) {
-            add_reason(breakdown, committed->quarantined[i], moved, 0, window - ages->changed);
+            add_reason(breakdown, committed->quarantined[i], moved, SET_ASIDE,
+                       window_ms - ages->changed);
         }
     }
 }
@@ -160,7 +185,7 @@ static bool is_silent_holder(const struct daemon *daemon, const struct member_st
 
 /* Rules 16 and 41: a silent member may have sent until it was gone, and that counts for one more
  * window. After that, only its reserve is kept. */
-static void add_quota_held_by_silent_members(struct breakdown *breakdown) {
+static void add_reasons_for_silent_members(struct breakdown *breakdown) {
     static const struct cause down = {"down", "is not in contact, and may have sent them"};
     static const struct cause kept = {"reserve",
                                       "is not in contact, and its reserve is kept for it"};
@@ -178,7 +203,7 @@ static void add_quota_held_by_silent_members(struct breakdown *breakdown) {
             each->protocol.received != 0 ? each->protocol.received : member->added;
         const bool is_released = last_heard < breakdown->released_at;
         const uint64_t left_ms = is_released ? 0 : daemon_ms_until(daemon, last_heard + counts_ms);
-        add_reason(breakdown, member->name, left_ms > 0 ? down : kept, 0, left_ms);
+        add_reason(breakdown, member->name, left_ms > 0 ? down : kept, SET_ASIDE, left_ms);
     }
 }
 
@@ -207,23 +232,28 @@ json_t *quota_breakdown(struct daemon *daemon, const char *counter) {
         (void)add_own_usage(&breakdown);
     }
 
-    const size_t assumptions = json_array_size(breakdown.reasons);
+    const size_t reasons_for_assumed = json_array_size(breakdown.reasons);
     breakdown.released_at = stated_usage_released_at(daemon, breakdown.match.counter);
     if (breakdown.rest > 0 && breakdown.released_at == 0) {
-        add_quarantined_quota_shares(&breakdown);
+        add_reasons_for_quarantines(&breakdown);
     }
     if (breakdown.rest > 0) {
-        add_quota_held_by_silent_members(&breakdown);
+        add_reasons_for_silent_members(&breakdown);
     }
 
     /* The rest counts as set aside only if a reason for that was found. */
     const json_int_t set_aside =
-        json_array_size(breakdown.reasons) > assumptions ? breakdown.rest : 0;
-    return json_pack("{s:o, s:i, s:I, s:I, s:I, s:b, s:o}", "counter",
-                     text_to_json_string(breakdown.match.counter), "limit", breakdown.match.limit,
-                     "sent", (json_int_t)(breakdown.counted - breakdown.assumed), "assumed",
-                     (json_int_t)breakdown.assumed, "set_aside", set_aside, "stored",
-                     breakdown.match.seconds > CONF_SECONDS_STORED, "reasons", breakdown.reasons);
+        json_array_size(breakdown.reasons) > reasons_for_assumed ? breakdown.rest : 0;
+    /* clang-format off */
+    return json_pack("{s:o, s:i, s:I, s:I, s:I, s:b, s:o}",
+        "counter", text_to_json_string(breakdown.match.counter),
+        "limit", breakdown.match.limit,
+        "sent", (json_int_t)(breakdown.counted - breakdown.assumed),
+        "assumed", (json_int_t)breakdown.assumed,
+        "set_aside", set_aside,
+        "stored", breakdown.match.seconds > CONF_SECONDS_STORED,
+        "reasons", breakdown.reasons);
+    /* clang-format on */
 }
 
 /* ---- the command "quotas" ---- */
@@ -235,7 +265,7 @@ struct ranking {
     struct candidate {
         int32_t in_use;
         char name[SLOTSHARE_COUNTER_MAX + 1];
-    } row[CANDIDATES + 1]; /* the quotas, and one spare row */
+    } row[CANDIDATES + 1]; /* the spare row takes the quota that an insertion pushes out */
 };
 
 /* Insert a counter at its rank, if it is a quota that the ranking does not have yet. */
@@ -271,6 +301,8 @@ static void rank_counter_by_usage(const char *name, const struct member_usage *u
     }
 }
 
+/* Rank the counters that the members report. This host's longest assumption of each cause is a
+ * candidate, too. */
 static void rank_quotas_by_usage(struct daemon *daemon, struct ranking *ranking) {
     for (int cause = 0; cause < CONTROL_CAUSES; cause++) {
         struct control_counter longest;

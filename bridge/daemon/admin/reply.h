@@ -17,5 +17,6 @@ void admin_answer_nodes(struct daemon *daemon, const json_t *request, json_t *re
 /** Answer "from" {"node": NAME}: all counters of a node. */
 void admin_answer_node_counters(struct daemon *daemon, const json_t *request, json_t *reply);
 
-/** As web_options.nodes. */
+/** Return a new object with the answer to "nodes", for the status page (web_options.nodes).
+ * @param counter  "": the sum of all */
 json_t *daemon_nodes_json(void *daemon, const char *counter);

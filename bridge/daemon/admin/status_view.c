@@ -1,5 +1,15 @@
 /* SPDX-License-Identifier: MIT */
-/* The reply to the command "status": this bridge, its configurations, members and overrides. */
+/*
+ * The reply to the admin command "status" in a cluster: the state of this bridge, of its members,
+ * and of the runtime changes (overrides and drains).
+ *
+ * It describes up to three configurations, each by a digest. The *committed* one is in force, and
+ * its number is the *epoch*. A *pending* one is proposed, but not committed yet. A *foreign* one is
+ * what the other members have committed without this node.
+ *
+ * Each function that ends in _json returns a new reference. set_field() takes that over, and leaves
+ * the field out if it is NULL.
+ */
 #include "bridge/daemon/admin/reply.h"
 #include "bridge/daemon/base/members.h"
 #include "bridge/daemon/status/health_local.h"
@@ -7,6 +17,7 @@
 
 enum { DRAINS_MAX = 20 }; /* draining counters in one reply */
 
+/* Append a counter that uses more than its pending share. @return nonzero: the list is full */
 static int add_draining_counter(const struct control_counter *counter, void *arg) {
     json_t *list = arg;
 
@@ -28,19 +39,31 @@ static json_t *pending_config_json(struct daemon *daemon, const struct core_conf
     if (daemon->serving && !state->fits) {
         control_each_counter_over_pending_share(daemon->control, add_draining_counter, drains);
     }
-    return json_pack("{s:o, s:I, s:b, s:b, s:o, s:o, s:o}", "digest",
-                     hex_json(state->pending_digest), "promised", (json_int_t)state->promised,
-                     "fits", state->fits, "raised", daemon->status.raises, "changes",
-                     text_to_json_string(changes), "waits_for",
-                     text_to_json_string(daemon->status.waits_for), "drains", drains);
+
+    /* clang-format off */
+    return json_pack("{s:o, s:I, s:b, s:b, s:o, s:o, s:o}",
+        "digest", hex_json(state->pending_digest),
+        "promised", (json_int_t)state->promised,
+        "fits", state->fits,
+        "raised", daemon->status.raises,
+        "changes", text_to_json_string(changes),
+        "waits_for", text_to_json_string(daemon->status.waits_for),
+        "drains", drains);
+    /* clang-format on */
 }
 
 static json_t *member_json(const struct daemon *daemon, const struct member_status *status) {
     const struct member *member = status->member;
     const struct core_member_state *state = &status->protocol;
-    json_t *out = json_pack("{s:o, s:o, s:b, s:b, s:b}", "name", text_to_json_string(member->name),
-                            "url", text_to_json_string(member->url), "self", member->self,
-                            "member_now", state->committed, "member_then", state->pending);
+
+    /* clang-format off */
+    json_t *out = json_pack("{s:o, s:o, s:b, s:b, s:b}",
+        "name", text_to_json_string(member->name),
+        "url", text_to_json_string(member->url),
+        "self", member->self,
+        "member_now", state->committed,
+        "member_then", state->pending);
+    /* clang-format on */
 
     if (!member->self) {
         set_field(out, "connected",
@@ -103,12 +126,18 @@ static json_t *runtime_changes_json(const struct daemon *daemon) {
     }
 
     const uint64_t committed_version = committed != NULL ? committed->changes.version : 0;
-    return json_pack("{s:I, s:I, s:o, s:o, s:o, s:O*}", "version", (json_int_t)changes->version,
-                     "committed", (json_int_t)committed_version, "overrides", overrides, "drained",
-                     drained, "drained_by", drained_by, "lost", daemon->changes.lost);
+    /* clang-format off */
+    return json_pack("{s:I, s:I, s:o, s:o, s:o, s:O*}",
+        "version", (json_int_t)changes->version,
+        "committed", (json_int_t)committed_version,
+        "overrides", overrides,
+        "drained", drained,
+        "drained_by", drained_by,
+        "lost", daemon->changes.lost);
+    /* clang-format on */
 }
 
-/* Return only the reasons for which connections were refused. */
+/* Return how many connections were refused for each reason, without the reasons that have none. */
 static json_t *refused_connections_json(const struct daemon *daemon) {
     json_t *counts = net_refusal_counts_json(daemon->net);
 
