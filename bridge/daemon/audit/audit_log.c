@@ -1,6 +1,15 @@
 /* SPDX-License-Identifier: MIT */
-/* The entries of the audit log, as a sorted array of bounded size, and the messages by which
- * members exchange them. */
+/*
+ * Keep the entries of the audit log in a sorted array of bounded size, and exchange them with the
+ * other members. The file on the disk and a gossip message have the same form:
+ *
+ *     {"sum": 123, "entries": [{"id": "...", "at_ms": 1798400000000, "kind": "drain"}, ...]}
+ *
+ * "sum" is the XOR of the hashes of all ids in the sender's log. While the sums agree, messages
+ * have no entries. While they differ, each message has the next batch, and the sender cycles
+ * through its whole log. A *reply* is an entry about a receiver's SMTP reply that has slowed mail
+ * down.
+ */
 #include "bridge/daemon/audit/audit_log.h"
 
 #include <string.h>
@@ -11,6 +20,7 @@
 
 enum {
     TIME_BITS = 48, /* an entry whose time needs more bits is invalid */
+    /* The longest text that is parsed: a full log of both classes, with separators. */
     TEXT_MAX = 2 * (AUDIT_LOG_KEPT + 1) * (AUDIT_LOG_ENTRY_MAX + 1),
     /* After so many messages without a difference, all members agree, and it is not merely that a
      * report was lost. */
@@ -47,7 +57,7 @@ static bool contains_entry_with_same_id(const struct audit_log *audit_log, const
     return false;
 }
 
-/* Keep the sum positive, because JSON has signed numbers. */
+/* Return an entry's part of the checksum. Its top bit is clear, because JSON has signed numbers. */
 static uint64_t entry_hash(const json_t *entry) {
     return name_hash_text(field_text(entry, "id")) >> 1;
 }
@@ -64,9 +74,10 @@ static void remove_entry(struct audit_log *audit_log, size_t index) {
             (audit_log->count - index) * sizeof(json_t *));
 }
 
-/* Remove the oldest reply, or the oldest other entry, if there are too many of these. The two are
- * counted apart, so that a night of replies does not displace what operators did.
- * @return its former index; audit_log->count: none was removed */
+/* Remove the oldest reply, or without `replies` the oldest other entry, if there are too many of
+ * that class. The two classes are counted apart, so that a night of replies does not displace what
+ * operators did.
+ * @return the former index of the entry; audit_log->count: none was removed */
 static size_t drop_oldest_if_full(struct audit_log *audit_log, bool replies) {
     size_t count = 0;
 
@@ -91,7 +102,7 @@ static bool has_required_fields(const json_t *entry) {
     return at_ms > 0 && at_ms >> TIME_BITS == 0;
 }
 
-/* json_dumpb() returns 0 if it is out of memory, which wraps around to a size that is too large. */
+/* Also return true if json_dumpb() is out of memory: its result 0 then wraps around. */
 static bool is_too_large(const json_t *entry) {
     return json_dumpb(entry, NULL, 0, JSON_COMPACT) - 1 >= AUDIT_LOG_ENTRY_MAX;
 }
@@ -120,16 +131,22 @@ bool audit_log_add(struct audit_log *audit_log, json_t *entry) {
 }
 
 uint32_t audit_log_count_since(const struct audit_log *audit_log, int64_t since_ms) {
-    uint32_t count[2] = {0, 0}; /* of other entries, and of replies */
+    enum { OTHERS = false, REPLIES = true, CLASSES };
+    uint32_t count[CLASSES] = {0, 0};
 
-    for (size_t i = 0;
-         i < audit_log->count && field_number(audit_log->entry[i], "at_ms") >= since_ms; i++) {
+    for (size_t i = 0; i < audit_log->count; i++) {
+        if (field_number(audit_log->entry[i], "at_ms") < since_ms) {
+            break; /* the rest is even older */
+        }
         count[is_smtp_reply_entry(audit_log->entry[i])]++;
     }
-    return MAX(count[0], count[1]);
+    return MAX(count[OTHERS], count[REPLIES]);
 }
 
-static char *write_entries(const struct audit_log *audit_log, json_t *const *entry, size_t count) {
+/* Write a message with these entries, and the checksum of the whole log.
+ * @return free() it; NULL: out of memory */
+static char *serialize_entries(const struct audit_log *audit_log, json_t *const *entry,
+                               size_t count) {
     json_t *list = json_array();
     bool is_complete = true;
 
@@ -146,7 +163,7 @@ static char *write_entries(const struct audit_log *audit_log, json_t *const *ent
 }
 
 char *audit_log_serialize(const struct audit_log *audit_log) {
-    return write_entries(audit_log, audit_log->entry, audit_log->count);
+    return serialize_entries(audit_log, audit_log->entry, audit_log->count);
 }
 
 char *audit_log_next_gossip_message(struct audit_log *audit_log) {
@@ -158,11 +175,11 @@ char *audit_log_next_gossip_message(struct audit_log *audit_log) {
     audit_log->quiet = audit_log->differs ? 0 : audit_log->quiet + 1;
     audit_log->next = audit_log->quiet < QUIET_MESSAGES ? first + count : 0;
     audit_log->differs = false;
-    return write_entries(audit_log, &audit_log->entry[first], count);
+    return serialize_entries(audit_log, &audit_log->entry[first], count);
 }
 
 void audit_log_receive(struct audit_log *audit_log, const char *text, size_t size) {
-    json_t *message = size <= TEXT_MAX ? json_loadb(text, size, 0, NULL) : NULL;
+    json_t *message = size <= TEXT_MAX ? json_loadb(text, size, /* flags = */ 0, NULL) : NULL;
     const json_t *entries = json_object_get(message, "entries");
 
     for (size_t i = 0; i < json_array_size(entries) && i < (size_t)2 * AUDIT_LOG_KEPT; i++) {

@@ -1,7 +1,18 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Record the changes that operators make on this node in the audit log. The log is stored on disk
- * and gossiped to the other members, so that each can show the changes of the whole cluster.
+ * Record the changes that are made on this node in the audit log, store that log, and gossip it to
+ * the other members, so that each can show the changes of the whole cluster. An entry looks like
+ * this:
+ *
+ *     {"id": "...", "kind": "drain", "of": "mta2", "node": "mta1", "at_ms": ..., "user": "ann"}
+ *
+ * "of" is its subject, a limit or a node, and "node" is where the change was made. The id is a hash
+ * of these, the kind and the change's stamp, so recording a change twice adds only one entry.
+ *
+ * In a cluster, the bridge makes each change itself, and records it at once. On a single host,
+ * commands change the segment directly. The bridge then finds a change by comparing the segment
+ * with what it saw last, and the command *signs* the change afterwards: it sends its user to the
+ * admin socket (struct attribution).
  */
 #include "bridge/daemon/audit/write.h"
 
@@ -23,12 +34,16 @@
 #include "shm/monitor/format/override_json.h"
 
 enum {
-    SEND_MS = 1000,  /* between gossip messages, or polls of a single host's segment */
-    STORE_MS = 5000, /* between writes. An operator's change is stored and sent at once */
-    SIGNED_S = 5,    /* the longest time from a command's change to its signature */
-    RECENT_S = 60,   /* an older throttle gets no entry */
-    FILE_LIMITS = 20 /* limits of one file that get entries of their own */
+    SEND_MS = 1000,            /* between gossip messages, or polls of a single host's segment */
+    STORE_MS = 5000,           /* between writes. An operator's change is stored and sent at once */
+    SIGNATURE_DELAY_MAX_S = 5, /* the longest time from a command's change to its signature */
+    THROTTLE_AGE_MAX_S = 60,   /* an older throttle gets no entry */
+    LIMIT_ENTRIES_MAX = 20,    /* limits of one file that get entries of their own */
+    HEAD_UNUSED = 1, /* for the two numbers in the head of a state file, which must not be 0 */
 };
+
+/* The login user of a process that has none. */
+#define NO_LOGIN ((uid_t)-1)
 
 /* ---- entries ---- */
 
@@ -42,7 +57,8 @@ static json_t *limit_json(int32_t limit) {
     return limit != LIMIT_UNKNOWN ? json_integer(limit) : NULL;
 }
 
-/* Make an entry. unique: tells it from others with the same kind, subject and node */
+/* Make an entry that has no time yet.
+ * @param unique  distinguishes it from others with the same kind, subject and node */
 static json_t *make_audit_entry(const char *kind, const char *of, const char *node,
                                 uint64_t unique) {
     char text[CONF_SECTION_TEXT + SLOTSHARE_BINDING_MAX + 64];
@@ -52,6 +68,8 @@ static json_t *make_audit_entry(const char *kind, const char *of, const char *no
                      kind, "of", text_to_json_string(of), "node", text_to_json_string(node));
 }
 
+/* Write the name of the counter that an override is for. A throttle names its counter itself.
+ * @param out  SLOTSHARE_COUNTER_MAX + 1 bytes */
 static void format_counter_name(const struct conf_override *override, char *out) {
     name_of_section_counter(override->scope, override->binding, override->name, override->option,
                             out);
@@ -60,6 +78,7 @@ static void format_counter_name(const struct conf_override *override, char *out)
     }
 }
 
+/* Return the node on which an override or a throttle was made, or was ended. */
 static const char *author_of_override(const struct daemon *daemon,
                                       const struct conf_override *override) {
     const bool is_throttle = override->counter[0] != '\0';
@@ -70,8 +89,9 @@ static const char *author_of_override(const struct daemon *daemon,
     return is_throttle ? override->lowered.node : override->last.author;
 }
 
-/* A single host has no stamps, so its entries differ by their end and their limit. */
-static uint64_t stamp_of_override(const struct conf_override *override) {
+/* Return the number that makes the id of an entry unique: the version in its stamp. A single host
+ * has no stamps, so its overrides are distinguished by their end and their limit. */
+static uint64_t unique_number_of_override(const struct conf_override *override) {
     enum { LIMIT_BITS = 21 }; /* more than CONF_LIMIT_MAX has */
     if (override->last.version != 0) {
         return override->last.version;
@@ -93,7 +113,7 @@ json_t *daemon_audit_override_entry(const struct daemon *daemon,
     char counter[SLOTSHARE_COUNTER_MAX + 1];
     json_t *entry =
         make_audit_entry(override->over ? "clear" : kind, conf_override_format_target(override, of),
-                         author_of_override(daemon, override), stamp_of_override(override));
+                         author_of_override(daemon, override), unique_number_of_override(override));
 
     format_counter_name(override, counter);
     set_field(entry, "counter", text_json_if_nonempty(counter));
@@ -133,12 +153,15 @@ static void send_audit_log(struct daemon *daemon) {
     free(text);
 }
 
-/* Do not use daemon_store_state(), because a failure here does not stop commits. */
+/* Write one of the two state files of the audit, and log a failure. Do not use
+ * daemon_store_state(), because a failure here must not stop commits.
+ * @param text  NULL: out of memory
+ * @return true: it is on the disk */
 static bool store_audit_file(struct daemon *daemon, enum state_file file, const char *text,
                              size_t size) {
     char error[1024] = "out of memory";
-    const bool stored = text != NULL && state_store(daemon->state, file, 1, 1, text, size, error,
-                                                    sizeof error) == 0;
+    const bool stored = text != NULL && state_store(daemon->state, file, HEAD_UNUSED, HEAD_UNUSED,
+                                                    text, size, error, sizeof error) == 0;
 
     if (!stored &&
         log_rate_limit_allows_event(&daemon->auditor->store_rate, daemon->now, COMPLAIN_MS)) {
@@ -162,7 +185,7 @@ static int64_t next_entry_timestamp_ms(const struct audit_log *audit_log) {
     return now;
 }
 
-/* Add an entry of this moment, and release it. */
+/* Give an entry the present time, add it to the log, and release the reference to it. */
 static void append_audit_entry(struct daemon *daemon, json_t *entry) {
     struct auditor *auditor = daemon->auditor;
 
@@ -173,6 +196,7 @@ static void append_audit_entry(struct daemon *daemon, json_t *entry) {
 
     set_field(entry, "at_ms", json_integer(next_entry_timestamp_ms(&auditor->audit_log)));
     if (audit_log_add(&auditor->audit_log, entry)) {
+        /* No member has this entry, so gossip from the newest one on. */
         auditor->audit_log.differs = true;
         auditor->audit_log.next = 0;
 
@@ -185,9 +209,11 @@ static void append_audit_entry(struct daemon *daemon, json_t *entry) {
     json_decref(entry);
 }
 
-/* Add an entry that has no stamp to make its id unique. */
-static void append_entry_with_generated_id(struct daemon *daemon, const char *kind, const char *of,
-                                           json_t *fields) {
+/* Add an entry for a change that has no stamp, so that the time must make its id unique. The audit
+ * log must be loaded.
+ * @param fields  the other fields of the entry. This releases the reference to them */
+static void append_unstamped_entry(struct daemon *daemon, const char *kind, const char *of,
+                                   json_t *fields) {
     const uint64_t now = (uint64_t)next_entry_timestamp_ms(&daemon->auditor->audit_log);
     json_t *entry = make_audit_entry(kind, of, daemon->conf->node, now);
 
@@ -198,6 +224,8 @@ static void append_entry_with_generated_id(struct daemon *daemon, const char *ki
 
 /* ---- overrides and nodes of a cluster ---- */
 
+/* Return the limit that applies to an override's section in this configuration, or else to its
+ * counter in these rules; LIMIT_UNKNOWN: neither has one. */
 static int32_t find_overridden_limit(const struct conf *conf, struct ruleset rules,
                                      const struct conf_override *override) {
     const struct conf_limit wanted = conf_override_to_limit(override);
@@ -215,7 +243,7 @@ static int32_t find_overridden_limit(const struct conf *conf, struct ruleset rul
     return LIMIT_UNKNOWN;
 }
 
-int32_t daemon_committed_limit(const struct daemon *daemon, const struct conf_override *of) {
+int32_t daemon_committed_limit(const struct daemon *daemon, const struct conf_override *override) {
     const struct configs *configs = &daemon->configs;
 
     if (!daemon->serving || configs->committed.conf == NULL) {
@@ -223,15 +251,15 @@ int32_t daemon_committed_limit(const struct daemon *daemon, const struct conf_ov
     }
 
     const int32_t committed =
-        find_overridden_limit(configs->committed.conf, control_rules(daemon->control), of);
+        find_overridden_limit(configs->committed.conf, control_rules(daemon->control), override);
     int32_t pending = committed;
     if (configs->pending.conf != NULL) {
         pending = find_overridden_limit(configs->pending.conf,
-                                        control_pending_rules(daemon->control), of);
+                                        control_pending_rules(daemon->control), override);
     }
 
-    /* A lower limit applies before its commit. As unsigned numbers, negative ones are the highest.
-     */
+    /* A lower limit applies before its commit. Compare unsigned numbers, so that "unlimited" and
+     * LIMIT_UNKNOWN are the highest. */
     const bool is_lower = (uint32_t)pending < (uint32_t)committed;
     if (is_lower || core_uses_pending_higher_limit(daemon->core)) {
         return pending;
@@ -239,19 +267,21 @@ int32_t daemon_committed_limit(const struct daemon *daemon, const struct conf_ov
     return committed;
 }
 
+/* Return the kind of the entry for a change of a node.
+ * @param before  the earlier runtime change of that node; NULL: there was none */
 static const char *classify_node_change(const struct conf_node *node,
                                         const struct conf_node *before) {
-    const enum conf_listed listed = before != NULL ? before->listed : CONF_LISTED_IN_FILE;
-    const bool drained = before != NULL && before->drained;
+    const enum conf_listed listed_before = before != NULL ? before->listed : CONF_LISTED_IN_FILE;
+    const bool was_drained = before != NULL && before->drained;
     const bool is_removed = node->listed == CONF_LISTED_REMOVED;
 
-    if (node->listed != listed || (is_removed && drained == node->drained)) {
+    if (node->listed != listed_before || (is_removed && was_drained == node->drained)) {
         return is_removed ? "remove" : "add";
     }
     if (node->drained) {
         return "drain";
     }
-    return drained ? "resume" : "add";
+    return was_drained ? "resume" : "add";
 }
 
 void daemon_audit_changes(struct daemon *daemon, const struct conf_changes *changes,
@@ -286,7 +316,7 @@ void daemon_audit_stated_usage(struct daemon *daemon, const struct ruleset_match
                                "what", json_sprintf("%s stated as %d used", quota->counter, used),
                                "until", (json_int_t)time(NULL) + quota->seconds);
     set_author_and_reason(fields, note);
-    append_entry_with_generated_id(daemon, "quota", quota->counter, fields);
+    append_unstamped_entry(daemon, "quota", quota->counter, fields);
 }
 
 /* ---- paces and throttles ---- */
@@ -300,7 +330,7 @@ void daemon_audit_pace(struct daemon *daemon, const struct slotshare_pace_stat *
     json_t *fields = json_pack("{s:s, s:o, s:s}", "counter", pace->counter, "what",
                                json_sprintf("%s slows the mail that was refused", pace->counter),
                                "reply", pace->reply);
-    append_entry_with_generated_id(daemon, "reply", pace->name, fields);
+    append_unstamped_entry(daemon, "reply", pace->name, fields);
 }
 
 void daemon_audit_throttle(struct daemon *daemon, const struct conf_override *throttle) {
@@ -309,7 +339,7 @@ void daemon_audit_throttle(struct daemon *daemon, const struct conf_override *th
     }
 
     /* An older one was found at the start, or is too old for the audit log. */
-    if (throttle->last.version + RECENT_S < (uint64_t)time(NULL)) {
+    if (throttle->last.version + THROTTLE_AGE_MAX_S < (uint64_t)time(NULL)) {
         return;
     }
 
@@ -318,9 +348,9 @@ void daemon_audit_throttle(struct daemon *daemon, const struct conf_override *th
     append_audit_entry(daemon, entry);
 }
 
-/* Return the note of an attribution if it is for this change; otherwise NULL. */
-static const struct conf_note *find_author_of_change(const struct attribution *attribution,
-                                                     const char *kind, const char *of) {
+/* Return the user and reason of an attribution if it is for this change; otherwise NULL. */
+static const struct conf_note *note_for_change(const struct attribution *attribution,
+                                               const char *kind, const char *of) {
     if (attribution == NULL || strcmp(attribution->kind, kind) != 0) {
         return NULL;
     }
@@ -330,7 +360,8 @@ static const struct conf_note *find_author_of_change(const struct attribution *a
     return &attribution->note;
 }
 
-/* Record the throttles that an operator has just made or ended. An end does not store its user. */
+/* Record the throttles that an operator has just made or ended. The segment does not store who has
+ * ended one, so that user is taken from the attribution. */
 static void audit_operator_throttles(struct daemon *daemon, const struct attribution *attribution) {
     struct throttle_entry found;
 
@@ -338,18 +369,17 @@ static void audit_operator_throttles(struct daemon *daemon, const struct attribu
         struct conf_override section = found.override;
         char target[CONF_SECTION_TEXT];
 
-        section.counter[0] = '\0';
+        section.counter[0] = '\0'; /* the attribution names the section, not its counter */
         if (!found.received) {
             daemon_audit_throttle(daemon, &found.override);
         }
 
         const bool was_cleared_here =
             section.over && !conf_override_is_back_off(&section) && !found.received;
-        const bool is_recent =
-            was_cleared_here && section.last.version + SIGNED_S >= (uint64_t)time(NULL);
-        if (is_recent &&
-            find_author_of_change(attribution, "clear",
-                                  conf_override_format_target(&section, target)) != NULL) {
+        const bool is_recent = was_cleared_here &&
+                               section.last.version + SIGNATURE_DELAY_MAX_S >= (uint64_t)time(NULL);
+        if (is_recent && note_for_change(attribution, "clear",
+                                         conf_override_format_target(&section, target)) != NULL) {
             found.override.note = attribution->note;
             append_audit_entry(daemon, daemon_audit_override_entry(daemon, &found.override));
         }
@@ -358,23 +388,23 @@ static void audit_operator_throttles(struct daemon *daemon, const struct attribu
 
 /* ---- files ---- */
 
-/* What the entries of one file have in common, and how many more limits get their own. */
-struct loaded {
-    json_t *fields;
-    unsigned left;
+/* The entries that one edit of the configuration file gets. */
+struct file_edit {
+    json_t *common_fields;
+    unsigned limits_left; /* how many more limits get an entry of their own */
 };
 
 /* Record a limit if its number has changed. `before` is NULL if it is new, and `after` if it is
  * removed.
  * @return true: recorded */
-static bool audit_limit_if_changed(struct daemon *daemon, struct loaded *loaded,
+static bool audit_limit_if_changed(struct daemon *daemon, struct file_edit *edit,
                                    const struct conf_limit *before,
                                    const struct conf_limit *after) {
     const struct conf_limit *limit = after != NULL ? after : before;
     char of[CONF_SECTION_TEXT];
     char counter[SLOTSHARE_COUNTER_MAX + 1];
 
-    if (limit == NULL || loaded->left == 0) {
+    if (limit == NULL || edit->limits_left == 0) {
         return false;
     }
 
@@ -384,29 +414,30 @@ static bool audit_limit_if_changed(struct daemon *daemon, struct loaded *loaded,
         return false;
     }
 
-    json_t *fields = json_copy(loaded->fields);
-    loaded->left--;
+    json_t *fields = json_copy(edit->common_fields);
+    edit->limits_left--;
     name_of_section_counter(limit->scope, limit->binding, limit->name, limit->option, counter);
     set_field(fields, "counter", text_json_if_nonempty(counter));
     set_field(fields, "from", before != NULL ? json_integer(before->limit) : NULL);
     set_field(fields, "to", after != NULL ? json_integer(after->limit) : NULL);
-    if (conf_is_per_node(limit->option)) {
+    if (conf_is_per_node(limit->option)) { /* it takes effect without a commit */
         (void)json_object_del(fields, "epoch");
     }
-    append_entry_with_generated_id(daemon, "file", conf_format_section_and_option(limit, of),
-                                   fields);
+    append_unstamped_entry(daemon, "file", conf_format_section_and_option(limit, of), fields);
     return true;
 }
 
-/* Record single limits, and take each of these differences out of the two configurations. */
-static void audit_changed_limits(struct daemon *daemon, struct loaded *loaded, struct conf *old,
+/* Give each limit that was changed, added or removed an entry of its own. Edit both configurations
+ * so that they no longer differ in those limits, because the caller describes the remaining
+ * differences in one entry. */
+static void audit_changed_limits(struct daemon *daemon, struct file_edit *edit, struct conf *old,
                                  struct conf *new) {
     size_t kept = 0;
 
     for (size_t i = 0; i < new->limits; i++) {
         const struct conf_limit *after = &new->limit[i];
         struct conf_limit *before = section_find(old, old->limits, after);
-        const bool recorded = audit_limit_if_changed(daemon, loaded, before, after);
+        const bool recorded = audit_limit_if_changed(daemon, edit, before, after);
         if (recorded && before != NULL) {
             before->limit = after->limit;
         }
@@ -422,7 +453,7 @@ static void audit_changed_limits(struct daemon *daemon, struct loaded *loaded, s
     for (size_t i = 0; i < old->limits; i++) {
         const struct conf_limit *before = &old->limit[i];
         if (section_find(new, new->limits, before) != NULL ||
-            !audit_limit_if_changed(daemon, loaded, before, NULL)) {
+            !audit_limit_if_changed(daemon, edit, before, NULL)) {
             old->limit[kept++] = *before;
         }
     }
@@ -450,43 +481,46 @@ static void apply_member_changes(const struct daemon *daemon, struct conf *conf)
     qsort(conf->member, conf->members, sizeof *conf->member, array_compare_names);
 }
 
-static void record_config_difference(struct daemon *daemon, json_t *fields, struct conf *old,
-                                     struct conf *new) {
-    struct loaded loaded = {.fields = fields, .left = FILE_LIMITS};
-    char rest[1000];
+/* Record how two configurations differ. This modifies both.
+ * @param fields  what all entries of this edit have in common */
+static void audit_config_difference(struct daemon *daemon, json_t *fields, struct conf *old,
+                                    struct conf *new) {
+    struct file_edit edit = {.common_fields = fields, .limits_left = LIMIT_ENTRIES_MAX};
+    char other_differences[1000];
 
     reset_limits_to_values_in_file(old);
     reset_limits_to_values_in_file(new);
     apply_member_changes(daemon, old);
     apply_member_changes(daemon, new);
 
-    audit_changed_limits(daemon, &loaded, old, new);
-    if (conf_describe_differences(old, new, rest, sizeof rest) > 0) {
-        set_field(fields, "what", text_to_json_string(rest));
-        append_entry_with_generated_id(daemon, "file", "", json_incref(fields));
+    audit_changed_limits(daemon, &edit, old, new);
+    if (conf_describe_differences(old, new, other_differences, sizeof other_differences) > 0) {
+        set_field(fields, "what", text_to_json_string(other_differences));
+        append_unstamped_entry(daemon, "file", "", json_incref(fields));
     }
 }
 
 /* Compare a file with the one that was recorded last, and store it for the next time. */
-static void audit_config_file_changes(struct daemon *daemon, const struct config_version *file,
-                                      json_t *fields) {
+static void audit_and_store_config_file(struct daemon *daemon, const struct config_version *file,
+                                        json_t *fields) {
     const struct config_version *committed = &daemon->configs.committed;
     struct state_saved saved;
     struct config_version old = {0};
     struct config_version new = {0};
-    const bool found = state_load(daemon->state, STATE_AUDITED_FILE, &saved, NULL, 0) > 0;
+    const bool has_saved = state_load(daemon->state, STATE_AUDITED_FILE, &saved, NULL, 0) > 0;
 
     /* Before the first recorded file, compare with the committed one. */
-    const char *text = found ? saved.text : committed->text;
-    const size_t size = found ? saved.size : committed->file_size;
-    const bool same =
-        text != NULL && size == file->file_size && memcmp(text, file->text, size) == 0;
+    const char *old_text = has_saved ? saved.text : committed->text;
+    const size_t old_size = has_saved ? saved.size : committed->file_size;
+    const bool is_same = old_text != NULL && old_size == file->file_size &&
+                         memcmp(old_text, file->text, old_size) == 0;
 
-    if (text != NULL && !same && config_version_parse(&old, daemon->config_path, text, size) == 0 &&
+    const bool has_changed = old_text != NULL && !is_same;
+    if (has_changed && config_version_parse(&old, daemon->config_path, old_text, old_size) == 0 &&
         config_version_parse(&new, daemon->config_path, file->text, file->file_size) == 0) {
-        record_config_difference(daemon, fields, old.conf, new.conf);
+        audit_config_difference(daemon, fields, old.conf, new.conf);
     }
-    if (!found || !same) {
+    if (!has_saved || !is_same) {
         (void)store_audit_file(daemon, STATE_AUDITED_FILE, file->text, file->file_size);
     }
 
@@ -509,15 +543,15 @@ void daemon_audit_config_file_changes(struct daemon *daemon, const struct conf_n
 
     if (configs->queued.conf != NULL) { /* it follows the commit of the pending one */
         set_field(fields, "epoch", json_integer((json_int_t)configs->epoch + 2));
-        audit_config_file_changes(daemon, &configs->queued, fields);
+        audit_and_store_config_file(daemon, &configs->queued, fields);
     } else if (daemon->conf->clustered) {
         const bool needs_commit = configs->pending.conf != NULL;
         set_field(fields, "epoch",
                   needs_commit ? json_integer((json_int_t)configs->epoch + 1) : NULL);
-        audit_config_file_changes(daemon, daemon_latest_config(daemon), fields);
+        audit_and_store_config_file(daemon, daemon_latest_config(daemon), fields);
     } else if (daemon_file_is_in_force(daemon) &&
                config_version_read(&file, daemon->config_path, NULL) == 0) {
-        audit_config_file_changes(daemon, &file, fields);
+        audit_and_store_config_file(daemon, &file, fields);
     }
 
     config_version_free(&file);
@@ -533,19 +567,19 @@ void daemon_audit_note_pushed_config(struct daemon *daemon) {
 }
 
 /* Return the user that a process has logged in as, whatever su and sudo have changed since.
- * @return (uid_t)-1: it has no login, or has ended */
+ * @return NO_LOGIN: it has no login, or has ended */
 static uid_t login_user_of(uint32_t pid) {
     char text[40];
 
     if (!read_proc_pid_file((pid_t)pid, "loginuid", text, sizeof text)) {
-        return (uid_t)-1;
+        return NO_LOGIN;
     }
     return (uid_t)strtoul(text, NULL, 10);
 }
 
 struct conf_note daemon_audit_user_who_sent_signal(const struct signalfd_siginfo *signal) {
     const uid_t login = login_user_of(signal->ssi_pid);
-    const uid_t user = login != (uid_t)-1 ? login : signal->ssi_uid;
+    const uid_t user = login != NO_LOGIN ? login : signal->ssi_uid;
     struct conf_note note = {.user = ""};
     struct passwd entry;
     struct passwd *found = NULL;
@@ -563,9 +597,11 @@ struct conf_note daemon_audit_user_who_sent_signal(const struct signalfd_siginfo
 
     /* Read only the local users, because a directory server could stop the main loop. */
     FILE *users = fopen("/etc/passwd", "re");
-    while (users != NULL && fgetpwent_r(users, &entry, buffer, sizeof buffer, &found) == 0) {
-        if (found->pw_uid == user) {
-            break;
+    if (users != NULL) {
+        while (fgetpwent_r(users, &entry, buffer, sizeof buffer, &found) == 0) {
+            if (found->pw_uid == user) {
+                break;
+            }
         }
     }
 
@@ -586,7 +622,7 @@ static bool read_changes_from_segment(const struct daemon *daemon, struct conf_c
     return conf_changes_parse(text, strnlen(text, CONF_CHANGES_TEXT), out) == 0;
 }
 
-static void record_override_set(struct daemon *daemon, const struct conf_override *override) {
+static void audit_override_set(struct daemon *daemon, const struct conf_override *override) {
     const struct conf_override *old = conf_override_find(&daemon->auditor->seen, override);
     const struct ruleset rules = control_rules(daemon->control);
     json_t *entry = daemon_audit_override_entry(daemon, override);
@@ -602,8 +638,8 @@ static void record_override_set(struct daemon *daemon, const struct conf_overrid
     append_audit_entry(daemon, entry);
 }
 
-static void record_override_cleared(struct daemon *daemon, const struct conf_override *old,
-                                    const struct attribution *attribution) {
+static void audit_override_cleared(struct daemon *daemon, const struct conf_override *old,
+                                   const struct attribution *attribution) {
     char of[CONF_SECTION_TEXT];
     char counter[SLOTSHARE_COUNTER_MAX + 1];
 
@@ -611,8 +647,8 @@ static void record_override_cleared(struct daemon *daemon, const struct conf_ove
     json_t *fields = json_pack("{s:i, s:o*}", "from", (int)old->limit, "counter",
                                text_json_if_nonempty(counter));
     const char *target = conf_override_format_target(old, of);
-    set_author_and_reason(fields, find_author_of_change(attribution, "clear", target));
-    append_entry_with_generated_id(daemon, "clear", of, fields);
+    set_author_and_reason(fields, note_for_change(attribution, "clear", target));
+    append_unstamped_entry(daemon, "clear", of, fields);
 }
 
 /* Return whether the newest entry about this host's drain says that it is drained. */
@@ -626,9 +662,9 @@ static bool audit_log_says_drained(const struct audit_log *audit_log) {
     return false;
 }
 
-static void record_drain_if_changed(struct daemon *daemon, const struct auditor *auditor,
-                                    const struct conf_changes *changes,
-                                    const struct attribution *attribution) {
+static void audit_drain_if_changed(struct daemon *daemon, const struct auditor *auditor,
+                                   const struct conf_changes *changes,
+                                   const struct attribution *attribution) {
     const bool drained = changes->nodes > 0 && changes->node[0].drained;
 
     if (drained == audit_log_says_drained(&auditor->audit_log)) {
@@ -637,19 +673,18 @@ static void record_drain_if_changed(struct daemon *daemon, const struct auditor 
 
     json_t *fields = json_object();
     const struct conf_note *note =
-        drained ? &changes->node[0].note : find_author_of_change(attribution, "resume", "");
+        drained ? &changes->node[0].note : note_for_change(attribution, "resume", "");
     set_author_and_reason(fields, note);
-    append_entry_with_generated_id(daemon, drained ? "drain" : "resume", daemon->conf->node,
-                                   fields);
+    append_unstamped_entry(daemon, drained ? "drain" : "resume", daemon->conf->node, fields);
 }
 
 /* Record what has changed in the segment since it was last polled. */
-static void record_segment_changes(struct daemon *daemon, const struct attribution *attribution,
-                                   const char *how) {
+static void audit_segment_changes(struct daemon *daemon, const struct attribution *attribution,
+                                  const char *how) {
     struct auditor *auditor = daemon->auditor;
     struct conf_changes current;
 
-    daemon_audit_config_file_changes(daemon, find_author_of_change(attribution, "file", ""), how);
+    daemon_audit_config_file_changes(daemon, note_for_change(attribution, "file", ""), how);
     if (!read_changes_from_segment(daemon, &current)) {
         return;
     }
@@ -657,25 +692,25 @@ static void record_segment_changes(struct daemon *daemon, const struct attributi
     for (uint32_t i = 0; i < current.overrides; i++) {
         const struct conf_override *old = conf_override_find(&auditor->seen, &current.override[i]);
         if (old == NULL || old->ms != current.override[i].ms) {
-            record_override_set(daemon, &current.override[i]);
+            audit_override_set(daemon, &current.override[i]);
         }
     }
 
     for (uint32_t i = 0; i < auditor->seen.overrides; i++) {
         const struct conf_override *old = &auditor->seen.override[i];
         if (old->ms > daemon->now && conf_override_find(&current, old) == NULL) {
-            record_override_cleared(daemon, old, attribution);
+            audit_override_cleared(daemon, old, attribution);
         }
     }
 
-    record_drain_if_changed(daemon, auditor, &current, attribution);
+    audit_drain_if_changed(daemon, auditor, &current, attribution);
 
     conf_changes_free(&auditor->seen);
     auditor->seen = current;
 }
 
 /* Audit a rule set once it has not changed for one tick. By then, the command that made the change
- * has told the bridge its user. */
+ * has signed it. */
 static void audit_segment_changes_once_stable(struct daemon *daemon) {
     struct auditor *auditor = daemon->auditor;
     struct slotshare_segment_stat stat;
@@ -687,7 +722,7 @@ static void audit_segment_changes_once_stable(struct daemon *daemon) {
     const bool is_first_poll = auditor->audited_rules == 0;
     const bool is_stable = stat.rules == auditor->rules;
     if (is_first_poll || (is_stable && stat.rules != auditor->audited_rules)) {
-        record_segment_changes(daemon, NULL, is_first_poll ? "start" : "");
+        audit_segment_changes(daemon, /* attribution = */ NULL, is_first_poll ? "start" : "");
         auditor->audited_rules = stat.rules;
     }
     auditor->rules = stat.rules;
@@ -701,7 +736,7 @@ void daemon_audit_record_change_author(struct daemon *daemon,
 
     audit_operator_throttles(daemon, attribution);
     if (!daemon->conf->clustered) {
-        record_segment_changes(daemon, attribution, "");
+        audit_segment_changes(daemon, attribution, "");
     }
 }
 
@@ -722,7 +757,8 @@ static void load_audit_log(struct daemon *daemon) {
         return;
     }
 
-    if (state_load(daemon->state, STATE_AUDIT_LOG, &saved, NULL, 0) == 1) {
+    const bool is_loaded = state_load(daemon->state, STATE_AUDIT_LOG, &saved, NULL, 0) == 1;
+    if (is_loaded) {
         audit_log_receive(&daemon->auditor->audit_log, saved.text, saved.size);
         daemon->auditor->audit_log.unstored = false;
     }
@@ -730,7 +766,7 @@ static void load_audit_log(struct daemon *daemon) {
     if (daemon->push.used) {
         daemon_audit_note_pushed_config(daemon);
     } else if (daemon->conf->clustered) {
-        daemon_audit_config_file_changes(daemon, NULL, "start");
+        daemon_audit_config_file_changes(daemon, /* note = */ NULL, "start");
     }
 }
 

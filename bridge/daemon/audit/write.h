@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * The audit log records who changed what. write.c adds the entries, and audit_query.c finds out
- * whether each change is still in force.
+ * The audit log records who changed what. write.c adds the entries, and admin/audit_query.c finds
+ * out whether each change is still in force.
  *
  * An entry has the fields that 'slotshare help changes' describes. If it records an edit of the
  * configuration file, it also has "epoch", the number of the first commit that can include the
@@ -13,12 +13,14 @@
 #include "bridge/daemon/audit/audit_log.h"
 #include "bridge/daemon/internal.h"
 
+/** In place of a limit, where -1 means "unlimited". */
 enum { LIMIT_UNKNOWN = -2 };
 
 struct auditor {
     struct audit_log audit_log;
-    uint64_t send_next, store_next;
-    struct log_rate store_rate;
+    uint64_t send_next;         /**< when to gossip, or to poll the segment of a single host */
+    uint64_t store_next;        /**< the earliest time of the next write */
+    struct log_rate store_rate; /**< limits the warnings about failed writes */
 
     /* Commands change the segment of a single host without the bridge. */
     struct conf_changes seen; /**< its overrides and drain when last audited */
@@ -42,12 +44,12 @@ json_t *daemon_audit_node_entry(const struct daemon *daemon, const struct conf_n
                                 const char *kind);
 
 /** Return the limit that the section of an override has now; -1: none; or LIMIT_UNKNOWN. */
-int32_t daemon_committed_limit(const struct daemon *daemon, const struct conf_override *of);
+int32_t daemon_committed_limit(const struct daemon *daemon, const struct conf_override *override);
 
 /** Record an operator's changes in a cluster.
  * @param before  the list without them
  * @param from    daemon_committed_limit() of the first override, before the change */
-void daemon_audit_changes(struct daemon *daemon, const struct conf_changes *new,
+void daemon_audit_changes(struct daemon *daemon, const struct conf_changes *changes,
                           const struct conf_changes *before, int32_t from);
 
 /** Record a throttle that was made on this node. */
@@ -83,7 +85,8 @@ void daemon_audit_receive(struct daemon *daemon, const char *text);
  * host for changes. */
 void daemon_audit_tick(struct daemon *daemon);
 
-/* ---- audit_query.c ---- */
+/* ---- admin/audit_query.c ---- */
 
-/** As web_options.changes. */
+/** Return a new object with the changes since this time (seconds since 1970) that mention `find`.
+ * Those that have not ended are listed at any age. It also serves as web_options.changes. */
 json_t *daemon_audit_query(void *daemon, int64_t since, const char *find);
