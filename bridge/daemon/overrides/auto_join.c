@@ -1,9 +1,17 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Automatic membership, for hosts that are started and stopped by an autoscaler. The coordinator
- * adds a node that connects with a name that a `member` pattern allows, and that node removes
- * itself when its bridge shuts down. Both are ordinary runtime changes, as if an operator had run
- * `slotshare member`.
+ * Automatic membership, for hosts that are started and stopped by an autoscaler. Joining and
+ * leaving are ordinary runtime changes (change_gossip.h), as if an operator had run `slotshare
+ * member`.
+ *
+ * To join, a new node whose name a `member` pattern allows lists itself as a member, and connects.
+ * The coordinator then adds it. If that is not committed within JOIN_S, the coordinator withdraws
+ * the change, because it holds up all others.
+ *
+ * To leave, such a node waits for its last connections when its bridge shuts down, removes itself,
+ * and waits until all members have committed that. If they do not in time, it adds itself again.
+ *
+ * No file names these nodes, so the entry CONF_LISTED_IN_FILE, "as the file says", removes one.
  */
 #include <string.h>
 #include <time.h>
@@ -15,11 +23,11 @@
 
 enum {
     POLL_MS = 500,
-    CONTACT_MS = 3000, /* a change waits for all members, so begin none if one is silent */
-    JOIN_S = 60,       /* a node that has not joined by then holds up other changes */
-    REJOIN_S = 300,    /* such a node is not added again for this time */
-    QUIET_MS = 5000,   /* at a shutdown, time for this host's last connections to end */
-    LEAVE_MS = 20000,  /* time for the others to agree to this node's removal */
+    SILENCE_MAX_MS = 3000,     /* a change waits for all members, so begin none if one is silent */
+    JOIN_S = 60,               /* a node that has not joined by then holds up other changes */
+    REJOIN_S = 300,            /* such a node is not added again for this time */
+    CONNECTIONS_END_MS = 5000, /* at a shutdown, time for this host's last connections to end */
+    LEAVE_MS = 20000,          /* time for the others to agree to this node's removal */
 };
 
 /* ---- the list of members ---- */
@@ -28,6 +36,8 @@ static bool is_member(const struct conf *conf, const char *name) {
     return conf_member_find(conf, name) != NULL;
 }
 
+/* @param conf  NULL: there is no such configuration, so the answer is no
+ * @param url   unless NULL, gets the node's address: CONF_URL_MAX + 1 bytes */
 static bool node_may_auto_join(const struct conf *conf, const char *name, char *url) {
     return conf != NULL && conf_node_may_auto_join(conf->join, conf->joins, name, url);
 }
@@ -41,7 +51,9 @@ static struct conf_node make_membership_change(const struct daemon *daemon, cons
     return entry;
 }
 
-/* Change the list of members. @return false: refused, which was logged */
+/* Make and gossip a runtime change of one member.
+ * @param why  for the log
+ * @return false: it was refused, which is logged */
 static bool change_member_list(struct daemon *daemon, const char *name, enum conf_listed listed,
                                const char *url, const char *why) {
     const struct conf_changes change = {
@@ -72,7 +84,7 @@ static bool all_members_in_contact(const struct daemon *daemon) {
             continue;
         }
         if (!daemon_member_state(daemon, name, &state) ||
-            daemon->now > state.received + CONTACT_MS) {
+            daemon->now > state.received + SILENCE_MAX_MS) {
             return false;
         }
     }
@@ -125,10 +137,11 @@ static bool is_overdue_joiner(const struct daemon *daemon, const struct conf *co
         return false;
     }
     return change_age_seconds(daemon, entry) > JOIN_S &&
-           node_may_auto_join(committed, entry->name, NULL);
+           node_may_auto_join(committed, entry->name, /* url = */ NULL);
 }
 
-/* Remove a node that has not joined in time: it has ended, or has another file.
+/* Remove a node that has not joined in time, because it has ended or has another file. This also
+ * notes when each entry was first seen, for change_age_seconds().
  * @return true: one was removed */
 static bool remove_overdue_joiner(struct daemon *daemon) {
     const struct conf *committed = daemon->configs.committed.conf;
@@ -143,7 +156,7 @@ static bool remove_overdue_joiner(struct daemon *daemon) {
             char name[SLOTSHARE_BINDING_MAX + 1];
             memcpy(name, entry->name, sizeof name);
             return change_member_list(
-                daemon, name, CONF_LISTED_IN_FILE, "",
+                daemon, name, CONF_LISTED_IN_FILE, /* url = */ "",
                 "this host has not loaded the same file in time. It can try again in 5 minutes");
         }
     }
@@ -230,7 +243,7 @@ static bool has_joined_by_itself(const struct daemon *daemon) {
     if (configs->epoch == 0 || daemon->conf->self != CONF_SELF_NONE) {
         return false;
     }
-    return node_may_auto_join(configs->committed.conf, daemon->conf->node, NULL) &&
+    return node_may_auto_join(configs->committed.conf, daemon->conf->node, /* url = */ NULL) &&
            is_member(configs->committed.conf, daemon->conf->node);
 }
 
@@ -248,8 +261,24 @@ bool daemon_leave_begin(struct daemon *daemon) {
         return false;
     }
 
-    daemon->joins.until = daemon->now + QUIET_MS;
+    daemon->joins.until = daemon->now + CONNECTIONS_END_MS;
     return true;
+}
+
+/* Wait for the last connections, and then ask the others to remove this node.
+ * @return false: give up, so this node stays a member */
+static bool request_removal_when_idle(struct daemon *daemon, const char *self) {
+    struct joins *joins = &daemon->joins;
+
+    if (host_holds_slots(daemon)) {
+        return daemon->now < joins->until;
+    }
+
+    joins->until = daemon->now + LEAVE_MS;
+    /* Unlike CONF_LISTED_REMOVED, this entry can be dropped when the list is full. */
+    joins->removing = change_member_list(daemon, self, CONF_LISTED_IN_FILE, /* url = */ "",
+                                         "the bridge of this host ends");
+    return joins->removing;
 }
 
 bool daemon_leave_continue(struct daemon *daemon) {
@@ -257,18 +286,8 @@ bool daemon_leave_continue(struct daemon *daemon) {
     const char *self = daemon->conf->node;
     char url[CONF_URL_MAX + 1];
 
-    /* First wait for the last connections, and then ask the others to remove this node. */
     if (!joins->removing) {
-        if (host_holds_slots(daemon)) {
-            return daemon->now < joins->until;
-        }
-        joins->until = daemon->now + LEAVE_MS;
-
-        /* No file names this node, so "as in the file" removes it. A full list can drop such an
-         * entry. */
-        joins->removing = change_member_list(daemon, self, CONF_LISTED_IN_FILE, "",
-                                             "the bridge of this host ends");
-        return joins->removing;
+        return request_removal_when_idle(daemon, self);
     }
 
     joins->left = !is_member(daemon->configs.committed.conf, self);
@@ -276,6 +295,7 @@ bool daemon_leave_continue(struct daemon *daemon) {
         return !joins->left || !removal_is_committed(daemon);
     }
 
+    /* The time is over. Withdraw a removal that has not been committed. */
     if (!joins->left && node_may_auto_join(daemon->configs.committed.conf, self, url)) {
         (void)change_member_list(daemon, self, CONF_LISTED_MEMBER, url,
                                  "the others have not agreed in time");

@@ -1,8 +1,18 @@
 /* SPDX-License-Identifier: MIT */
-/* Gossip the runtime changes. Members exchange their lists and merge them entry by entry, last
- * writer wins, so all converge on the same list. Each member appends the list to its file before
- * proposing it, so a runtime change is proposed, promised and committed like an edit of the
- * file. */
+/*
+ * Make and gossip the *runtime changes*: the overrides, drains and changes of members that are not
+ * in the configuration file.
+ *
+ * Each member keeps them in a list, `daemon->changes.now`. An entry has a *stamp*, which is a
+ * version and the name of the node that made it. Members announce the checksum of their list, send
+ * the whole list if the checksums differ, and merge it entry by entry. The later stamp wins, so all
+ * converge on the same list. An override that has ended stays for a while, marked as `over`, so
+ * that an older list cannot bring it back.
+ *
+ * Each member appends the list to its file before proposing it, so a runtime change is proposed,
+ * promised and committed like an edit of the file. `daemon->due` says what is left to do: `changes`
+ * to propose the list, `list` to send it, and `ceiling` to enforce lower limits before the commit.
+ */
 #include <stdlib.h>
 #include <string.h>
 #include <time.h>
@@ -22,29 +32,33 @@ enum {
     ANNOUNCE_MS = 1000,       /* between messages with the checksum of the list */
     RETRY_MS = 1000,          /* between attempts to propose the list */
     FORGOTTEN_SOON_MS = 5000, /* do not accept entries that others are about to forget */
-    LOST_MAX = 100,           /* changes of operators to remember */
+    LOST_MAX = 100,           /* superseded changes of this node that are remembered */
 };
-static const uint64_t leap_max = UINT64_C(1) << 40; /* larger steps of versions are invalid */
+
+/* A member's list is invalid if its version is ahead of this node's by more than this. */
+static const uint64_t version_lead_max = UINT64_C(1) << 40;
 
 /* ---- apply changes ---- */
 
-/* Note the stamp of a change. @return false: another change was noted before */
-static bool track_change_stamp(const struct conf_stamp **stamp, const struct conf_stamp *last) {
-    const bool same = *stamp == NULL || conf_stamp_compare(*stamp, last) == 0;
-    *stamp = last;
+/* Store the stamp of a change in *previous.
+ * @return false: *previous was the stamp of another change */
+static bool track_change_stamp(const struct conf_stamp **previous, const struct conf_stamp *stamp) {
+    const bool same = *previous == NULL || conf_stamp_compare(*previous, stamp) == 0;
+    *previous = stamp;
     return same;
 }
 
-/* Find the note of the only change that is new since a configuration. Leave it empty if there are
- * several, or if an override has ended, because one user has not done all of that. */
-static struct conf_note find_author_if_only_one_new_change(const struct conf_changes *now,
-                                                           const struct conf_changes *before) {
+/* Return the user and reason of the only change that `current` has and `before` lacks. The result
+ * is empty if there are several, if an override has ended, or if the day has changed, because one
+ * user has not done all of that. */
+static struct conf_note note_of_only_new_change(const struct conf_changes *current,
+                                                const struct conf_changes *before) {
     const struct conf_stamp *stamp = NULL;
     struct conf_note note = {.user = ""};
-    bool is_only_change = now->day_version == before->day_version;
+    bool is_only_change = current->day_version == before->day_version;
 
-    for (uint32_t i = 0; i < now->overrides; i++) {
-        const struct conf_override *override = &now->override[i];
+    for (uint32_t i = 0; i < current->overrides; i++) {
+        const struct conf_override *override = &current->override[i];
         const struct conf_override *old = conf_override_find(before, override);
 
         if (old == NULL || conf_stamp_compare(&old->last, &override->last) != 0) {
@@ -57,8 +71,8 @@ static struct conf_note find_author_if_only_one_new_change(const struct conf_cha
         }
     }
 
-    for (uint32_t i = 0; i < now->nodes; i++) {
-        const struct conf_node *node = &now->node[i];
+    for (uint32_t i = 0; i < current->nodes; i++) {
+        const struct conf_node *node = &current->node[i];
         const struct conf_node *old = conf_find_node_change(before, node->name);
 
         if (old == NULL || conf_stamp_compare(&old->last, &node->last) != 0) {
@@ -72,8 +86,9 @@ static struct conf_note find_author_if_only_one_new_change(const struct conf_cha
     return is_only_change ? note : (struct conf_note){.user = ""};
 }
 
-/* Propose the pending or committed file with the current changes. The difference of *outcome is
- * only what they add to it. Its result must be RELOAD_REFUSED before. */
+/* Propose the pending or committed file with the current runtime changes.
+ * @param outcome  must have the result RELOAD_REFUSED, which stays after an early failure. Its
+ * difference is only what the changes add to that configuration */
 static void propose_config_with_changes(struct daemon *daemon, struct reload_outcome *outcome) {
     const struct config_version *from = daemon_latest_config(daemon);
     struct config_version changed;
@@ -87,8 +102,7 @@ static void propose_config_with_changes(struct daemon *daemon, struct reload_out
     outcome->digest = changed.digest;
     outcome->differences = conf_describe_differences(from->conf, changed.conf, outcome->difference,
                                                      sizeof outcome->difference);
-    outcome->note =
-        find_author_if_only_one_new_change(&changed.conf->changes, &from->conf->changes);
+    outcome->note = note_of_only_new_change(&changed.conf->changes, &from->conf->changes);
     outcome->result = daemon_propose_config(daemon, &changed, &outcome->errors);
     config_version_free(&changed);
 }
@@ -112,6 +126,7 @@ static void log_outcome_of_runtime_changes(const struct daemon *daemon,
               outcome->errors.count > 0 ? outcome->errors.line[0] : reason, NULL);
 }
 
+/* Propose the list, and try again after RETRY_MS if that is refused or postponed. */
 static void try_to_propose_runtime_changes(struct daemon *daemon, const char *why) {
     struct reload_outcome outcome = {.result = RELOAD_REFUSED};
 
@@ -127,9 +142,9 @@ static void try_to_propose_runtime_changes(struct daemon *daemon, const char *wh
 
 /* ---- merge changes ---- */
 
-/* Replace the list by one with these changes, too.
- * @param before  gets the former list, for roll_back_change_list() or log_results_of_merge()
- * @return as conf_changes_merge() */
+/* Replace the list by a copy into which `more` is merged.
+ * @param before  gets the former list, which must go to roll_back_change_list() or finish_merge()
+ * @return positive: the list has changed; 0: it has not; negative: the merge has failed */
 static int merge_into_runtime_changes(struct changes *changes, const struct conf_changes *more,
                                       struct conf_changes *before) {
     *before = changes->now;
@@ -144,10 +159,11 @@ static void roll_back_change_list(struct changes *changes, struct conf_changes *
     changes->now = *before;
 }
 
-/* Note that another change has replaced this one. If this node made it, and it was not committed,
- * two operators made changes at the same time. On this node, an operator sees what is replaced. */
-static void record_superseded_change(struct daemon *daemon, const struct conf_stamp *change,
-                                     const char *target, const char *author) {
+/* Note that a change of `author` has replaced the one with this stamp. That matters only if this
+ * node made the older change, and it was not committed yet. Warn if `author` is another node,
+ * because two operators have then changed the same thing at the same time. */
+static void note_superseded_change(struct daemon *daemon, const struct conf_stamp *change,
+                                   const char *target, const char *author) {
     const char *self = daemon->conf->node;
     const struct conf *committed = daemon->configs.committed.conf;
 
@@ -176,13 +192,13 @@ static bool node_entries_differ(const struct conf_node *a, const struct conf_nod
     return a->drained != b->drained || a->listed != b->listed || strcmp(a->url, b->url) != 0;
 }
 
-/* Note what the new list has ended or replaced, and free the former one. */
-static void log_results_of_merge(struct daemon *daemon, struct conf_changes *before) {
-    const struct conf_changes *now = &daemon->changes.now;
+/* Log what the new list has ended or replaced, and free the former list. */
+static void finish_merge(struct daemon *daemon, struct conf_changes *before) {
+    const struct conf_changes *current = &daemon->changes.now;
 
     for (uint32_t i = 0; i < before->overrides; i++) {
         const struct conf_override *old = &before->override[i];
-        const struct conf_override *after = conf_override_find(now, old);
+        const struct conf_override *after = conf_override_find(current, old);
         char section[CONF_SECTION_TEXT];
 
         if (after == NULL) {
@@ -193,16 +209,16 @@ static void log_results_of_merge(struct daemon *daemon, struct conf_changes *bef
         if (same && after->over && !old->over) {
             daemon_log_override_ended(daemon, after); /* it has ended sooner on another member */
         } else if (!same && !conf_override_is_back_off(old)) {
-            record_superseded_change(daemon, &old->last, conf_override_format_target(old, section),
-                                     after->last.author);
+            note_superseded_change(daemon, &old->last, conf_override_format_target(old, section),
+                                   after->last.author);
         }
     }
 
     for (uint32_t i = 0; i < before->nodes; i++) {
         const struct conf_node *old = &before->node[i];
-        const struct conf_node *after = conf_find_node_change(now, old->name);
+        const struct conf_node *after = conf_find_node_change(current, old->name);
         if (after != NULL && node_entries_differ(after, old)) {
-            record_superseded_change(daemon, &old->last, old->name, after->last.author);
+            note_superseded_change(daemon, &old->last, old->name, after->last.author);
         }
     }
     conf_changes_free(before);
@@ -219,22 +235,23 @@ struct conf_stamp daemon_new_change_version_stamp(const struct daemon *daemon) {
     return stamp;
 }
 
-/* Make changes of this node. outcome: as of daemon_reload(); RELOAD_REFUSED: nothing has changed
- * @return daemon_committed_limit() of the first override, before the change */
-static int32_t apply_local_changes(struct daemon *daemon, const struct conf_changes *new,
+/* Merge, propose and audit changes that are made on this node, and have them sent to the members.
+ * @param outcome  as of daemon_reload(); RELOAD_REFUSED: nothing has changed
+ * @return daemon_committed_limit() of the first override before the change, or LIMIT_UNKNOWN */
+static int32_t apply_local_changes(struct daemon *daemon, const struct conf_changes *made,
                                    const char *why, struct reload_outcome *outcome) {
     struct changes *changes = &daemon->changes;
     struct conf_changes before;
     int32_t former_limit = LIMIT_UNKNOWN;
 
-    if (new->overrides > 0) {
-        former_limit = daemon_committed_limit(daemon, new->override);
+    if (made->overrides > 0) {
+        former_limit = daemon_committed_limit(daemon, made->override);
     }
 
     *outcome = (struct reload_outcome){.result = RELOAD_REFUSED};
-    const bool merged = merge_into_runtime_changes(changes, new, &before) >= 0;
+    const bool merged = merge_into_runtime_changes(changes, made, &before) >= 0;
     if (!merged ||
-        (new->nodes > 0 && conf_find_node_change(&changes->now, new->node[0].name) == NULL)) {
+        (made->nodes > 0 && conf_find_node_change(&changes->now, made->node[0].name) == NULL)) {
         config_error_add(&outcome->errors, daemon->config_path,
                          "out of memory, or too many overrides or changed hosts");
     } else {
@@ -244,8 +261,8 @@ static int32_t apply_local_changes(struct daemon *daemon, const struct conf_chan
     if (outcome->result == RELOAD_REFUSED) {
         roll_back_change_list(changes, &before);
     } else {
-        daemon_audit_changes(daemon, new, &before, former_limit);
-        log_results_of_merge(daemon, &before);
+        daemon_audit_changes(daemon, made, &before, former_limit);
+        finish_merge(daemon, &before);
         daemon->due.changes = outcome->result == RELOAD_LATER;
         daemon_enforce_queued_lower_limits(daemon);
         daemon->due.list = true;
@@ -256,18 +273,19 @@ static int32_t apply_local_changes(struct daemon *daemon, const struct conf_chan
     return former_limit;
 }
 
-bool daemon_apply_and_gossip_changes(struct daemon *daemon, const struct conf_changes *new,
+bool daemon_apply_and_gossip_changes(struct daemon *daemon, const struct conf_changes *made,
                                      const char *why) {
     struct reload_outcome outcome;
 
-    (void)apply_local_changes(daemon, new, why, &outcome);
+    (void)apply_local_changes(daemon, made, why, &outcome);
     conf_errors_free(&outcome.errors);
     return outcome.result != RELOAD_REFUSED;
 }
 
 /* ---- changes from members ---- */
 
-/* Return whether a node is left that takes slots. except: a node that is to be drained; "": none */
+/* Return whether a node is left that takes slots.
+ * @param except  a node that is to be drained; "": none */
 static bool another_sending_node_remains(const struct conf *conf,
                                          const struct conf_changes *changes, const char *except) {
     for (uint32_t i = 0; i < conf->members; i++) {
@@ -284,15 +302,15 @@ static bool another_sending_node_remains(const struct conf *conf,
  * the same one. */
 static void undrain_last_node(struct daemon *daemon) {
     const struct conf *conf = daemon->configs.committed.conf;
-    struct conf_changes *now = &daemon->changes.now;
+    struct conf_changes *current = &daemon->changes.now;
     struct conf_node *latest = NULL;
 
-    if (conf == NULL || another_sending_node_remains(conf, now, "")) {
+    if (conf == NULL || another_sending_node_remains(conf, current, /* except = */ "")) {
         return;
     }
 
     for (uint32_t i = 0; i < conf->members; i++) {
-        struct conf_node *node = conf_find_node_change(now, conf->member[i].name);
+        struct conf_node *node = conf_find_node_change(current, conf->member[i].name);
         if (conf->member[i].witness || node == NULL) {
             continue;
         }
@@ -306,7 +324,7 @@ static void undrain_last_node(struct daemon *daemon) {
 }
 
 static bool is_too_far_ahead(uint64_t version, uint64_t own_version) {
-    return version > own_version && version - own_version > leap_max;
+    return version > own_version && version - own_version > version_lead_max;
 }
 
 /* Merge the changes of a member. @return NULL; or what is wrong with them. */
@@ -321,20 +339,20 @@ static const char *merge_member_changes(struct daemon *daemon, struct conf_chang
 
     daemon_set_override_end_times(daemon, received);
     conf_changes_expire_tombstones(received, daemon->now + FORGOTTEN_SOON_MS);
-    const int result = merge_into_runtime_changes(changes, received, &before);
-    if (result < 0) {
+    const int merged = merge_into_runtime_changes(changes, received, &before);
+    if (merged < 0) {
         roll_back_change_list(changes, &before);
         return "out of memory, or too many overrides";
     }
 
-    if (result > 0) {
+    if (merged > 0) {
         undrain_last_node(daemon);
         daemon->due.changes = true;
         changes->load_next = daemon->now;
         daemon->due.ceiling = true;
     }
 
-    log_results_of_merge(daemon, &before);
+    finish_merge(daemon, &before);
     return NULL;
 }
 
@@ -355,6 +373,7 @@ void daemon_changes_receive(struct daemon *daemon, const struct member *member,
     conf_changes_free(&received);
     daemon_audit_receive(daemon, message->journal);
     if (problem == NULL) {
+        /* If the lists still differ, the member lacks something of this one. */
         if (!daemon->due.list) {
             daemon->due.list = message->sum != conf_changes_checksum(&changes->now);
         }
@@ -376,7 +395,7 @@ static void gossip_runtime_changes(struct daemon *daemon) {
 
     changes->send_next = daemon->now + ANNOUNCE_MS;
     if (daemon->due.list && daemon_changes_snapshot(daemon, &snapshot) == 0) {
-        text = conf_changes_serialize(&snapshot, true);
+        text = conf_changes_serialize(&snapshot, /* all = */ true);
     }
 
     if (text != NULL) {
@@ -393,10 +412,34 @@ static void advance_warm_up_day(struct daemon *daemon) {
     const uint32_t day = daemon_next_warm_up_day(daemon);
 
     if (day != 0) {
-        const struct conf_changes new = {
+        const struct conf_changes change = {
             .day = day, .day_version = daemon_new_change_version_stamp(daemon).version};
-        (void)daemon_apply_and_gossip_changes(daemon, &new, "a new day for warm_up");
+        (void)daemon_apply_and_gossip_changes(daemon, &change, "a new day for warm_up");
     }
+}
+
+static void propose_new_opening_hours(struct daemon *daemon) {
+    struct changes *changes = &daemon->changes;
+
+    if (changes->now.version == 0) {
+        changes->now.version = 1; /* so that the minute is written */
+    }
+    daemon->due.ceiling = true;
+    daemon->due.list = true;
+    changes->send_next = daemon->now;
+    try_to_propose_runtime_changes(daemon, "hours begin or end");
+}
+
+/* End the overrides whose time is over, or else the quarantines.
+ * @return what has ended, for the log; NULL: nothing */
+static const char *end_timed_changes(struct daemon *daemon) {
+    if (daemon_end_expired_overrides(daemon)) {
+        return "an override has ended";
+    }
+    if (daemon_end_quarantines(daemon)) {
+        return "the mail of former members has left the window";
+    }
+    return NULL;
 }
 
 void daemon_changes_tick(struct daemon *daemon) {
@@ -404,36 +447,25 @@ void daemon_changes_tick(struct daemon *daemon) {
 
     advance_warm_up_day(daemon);
     if (daemon_advance_clock_for_opening_hours(daemon)) {
-        if (changes->now.version == 0) {
-            changes->now.version = 1; /* so that the minute is written */
-        }
-        daemon->due.ceiling = true;
-        daemon->due.list = true;
-        changes->send_next = daemon->now;
-        try_to_propose_runtime_changes(daemon, "hours begin or end");
+        propose_new_opening_hours(daemon);
     }
 
     if (changes->now.version == 0 && !daemon->due.list) {
-        return;
+        return; /* nothing was ever changed */
     }
     conf_changes_expire_tombstones(&changes->now, daemon->now);
 
-    const char *why = NULL;
-    if (daemon_end_expired_overrides(daemon)) {
-        why = "an override has ended";
-    } else if (daemon_end_quarantines(daemon)) {
-        why = "the mail of former members has left the window";
-    }
+    const char *why = end_timed_changes(daemon);
     if (why != NULL) {
         daemon->due.list = true;
         changes->send_next = daemon->now;
     } else if (daemon->due.changes && daemon->now >= changes->load_next) {
         why = "received from a member";
     }
-
     if (why != NULL) {
         try_to_propose_runtime_changes(daemon, why);
     }
+
     if (daemon->now >= changes->send_next) {
         gossip_runtime_changes(daemon);
     }
@@ -443,11 +475,11 @@ void daemon_changes_tick(struct daemon *daemon) {
 
 /* This and the next two functions return why a request is refused, or NULL. */
 static const char *validate_override_request(const struct daemon *daemon,
-                                             const struct conf_override *new) {
-    const struct conf_override *found = conf_override_find(&daemon->changes.now, new);
+                                             const struct conf_override *requested) {
+    const struct conf_override *found = conf_override_find(&daemon->changes.now, requested);
 
-    if (!new->over) {
-        return conf_why_override_is_ineffective(daemon->configs.committed.conf, new);
+    if (!requested->over) {
+        return conf_why_override_is_ineffective(daemon->configs.committed.conf, requested);
     }
 
     if (found == NULL || found->over) {
@@ -456,13 +488,13 @@ static const char *validate_override_request(const struct daemon *daemon,
     return NULL;
 }
 
-static const char *validate_drain_request(const struct daemon *daemon, const struct conf_node *new,
-                                          bool drained) {
+static const char *validate_drain_request(const struct daemon *daemon,
+                                          const struct conf_node *requested, bool was_drained) {
     const struct conf *conf = daemon->configs.committed.conf;
-    const struct conf_member *member = conf_member_find(conf, new->name);
+    const struct conf_member *member = conf_member_find(conf, requested->name);
 
-    if (!new->drained) {
-        return drained ? NULL : "it is not drained";
+    if (!requested->drained) {
+        return was_drained ? NULL : "it is not drained";
     }
 
     if (member == NULL) {
@@ -471,7 +503,7 @@ static const char *validate_drain_request(const struct daemon *daemon, const str
     if (member->witness) {
         return "a witness holds no slots";
     }
-    if (!another_sending_node_remains(conf, &daemon->changes.now, new->name)) {
+    if (!another_sending_node_remains(conf, &daemon->changes.now, requested->name)) {
         return "it is the last host that takes slots, so no mail would be sent. Stop its workers "
                "instead";
     }
@@ -490,8 +522,9 @@ static const char *validate_member_removal(const struct daemon *daemon, const ch
     return NULL;
 }
 
-/* Complete a new entry: an operator either drains or resumes the node, or adds it to the members or
- * removes it. @return NULL; or why it is refused */
+/* Complete a requested entry of a node from its present one. With CONF_LISTED_IN_FILE, the request
+ * drains or resumes the node. Otherwise it adds the node to the members, or removes it.
+ * @return NULL; or why the request is refused */
 static const char *fill_in_drain_or_member_change(const struct daemon *daemon,
                                                   struct conf_node *node) {
     const struct conf_node *found = conf_find_node_change(&daemon->changes.now, node->name);
@@ -512,62 +545,67 @@ static const char *fill_in_drain_or_member_change(const struct daemon *daemon,
 }
 
 /* Replace the only entry, which clears an override, by one for each override. */
-static void expand_clear_all_request(const struct daemon *daemon, struct conf_changes *new) {
-    const struct conf_changes *now = &daemon->changes.now;
-    const struct conf_note note = new->override[0].note;
+static void expand_clear_all_request(const struct daemon *daemon, struct conf_changes *requested) {
+    const struct conf_changes *current = &daemon->changes.now;
+    const struct conf_note note = requested->override[0].note;
 
-    new->overrides = 0;
-    for (uint32_t i = 0; i < now->overrides; i++) {
-        struct conf_override override = now->override[i];
+    requested->overrides = 0;
+    for (uint32_t i = 0; i < current->overrides; i++) {
+        struct conf_override override = current->override[i];
         if (!override.over) {
             override.over = true;
             override.guessed = false;
             override.ms = 0;
             override.note = note;
-            (void)conf_override_put(new, &override);
+            (void)conf_override_put(requested, &override);
         }
     }
 }
 
-/* Check new entries, and complete them. @return false: refused */
+/* Check the requested entries, and give them their stamps and end times.
+ * @return false: refused, and the reply says why */
 static bool check_and_fill_in_requested_changes(const struct daemon *daemon,
-                                                struct conf_changes *new, json_t *reply) {
+                                                struct conf_changes *requested, json_t *reply) {
     const struct conf_stamp stamp = daemon_new_change_version_stamp(daemon);
     const char *problem = NULL;
-    const char *node = "";
+    const char *node_name = "";
 
-    daemon_set_override_end_times(daemon, new);
+    daemon_set_override_end_times(daemon, requested);
 
     /* A request has only overrides and nodes. */
-    new->absent_last.version = 0;
-    new->parts_version = 0;
-    new->day_version = 0;
-    new->version = 0;
-    new->minute = 0;
-    for (uint32_t i = 0; problem == NULL && i < new->overrides; i++) {
-        problem = validate_override_request(daemon, &new->override[i]);
-        new->override[i].last = stamp;
-        new->override[i].keep = new->override[i].ms + CHANGES_REMEMBER_MS;
+    requested->absent_last.version = 0;
+    requested->parts_version = 0;
+    requested->day_version = 0;
+    requested->version = 0;
+    requested->minute = 0;
+
+    /* Both loops end at the first problem. */
+    for (uint32_t i = 0; problem == NULL && i < requested->overrides; i++) {
+        problem = validate_override_request(daemon, &requested->override[i]);
+        requested->override[i].last = stamp;
+        requested->override[i].keep = requested->override[i].ms + CHANGES_REMEMBER_MS;
     }
 
-    for (uint32_t i = 0; problem == NULL && i < new->nodes; i++) {
-        problem = fill_in_drain_or_member_change(daemon, &new->node[i]);
-        new->node[i].last = stamp;
-        node = new->node[i].name;
+    for (uint32_t i = 0; problem == NULL && i < requested->nodes; i++) {
+        problem = fill_in_drain_or_member_change(daemon, &requested->node[i]);
+        requested->node[i].last = stamp;
+        node_name = requested->node[i].name;
     }
 
     if (problem != NULL) {
-        admin_add_error_to_reply(reply, "%s%s%s", node, *node != '\0' ? ": " : "", problem);
+        admin_add_error_to_reply(reply, "%s%s%s", node_name, *node_name != '\0' ? ": " : "",
+                                 problem);
         return false;
     }
     return true;
 }
 
-/* @return false: refused */
+/* @return false: refused, and the reply says why */
 static bool check_change_can_be_committed(const struct daemon *daemon,
-                                          const struct conf_changes *new, json_t *reply) {
+                                          const struct conf_changes *requested, json_t *reply) {
     /* A change of the members needs no majority, because removing dead ones can bring it back. */
-    const bool changes_members = new->nodes > 0 && new->node[0].listed != CONF_LISTED_IN_FILE;
+    const bool changes_members =
+        requested->nodes > 0 && requested->node[0].listed != CONF_LISTED_IN_FILE;
     const bool possible =
         changes_members ? daemon->configs.epoch != 0 : daemon_may_make_runtime_changes(daemon);
 
@@ -582,47 +620,52 @@ static bool check_change_can_be_committed(const struct daemon *daemon,
 bool daemon_apply_operator_changes(struct daemon *daemon, const json_t *request, json_t *reply,
                                    struct reload_outcome *outcome) {
     const char *text = json_string_value(json_object_get(request, "changes"));
-    struct conf_changes new = {.version = 0};
+    struct conf_changes requested = {.version = 0};
 
-    if (text == NULL || conf_changes_parse(text, strlen(text), &new) != 0) {
+    if (text == NULL || conf_changes_parse(text, strlen(text), &requested) != 0) {
         admin_add_error_to_reply(reply, "not a change");
         return false;
     }
 
-    const bool can_commit = check_change_can_be_committed(daemon, &new, reply);
-    const bool clears_all = field_is_true(request, "all") && new.overrides == 1;
-    const bool clears = clears_all || (new.overrides == 1 && new.override->over);
+    const bool can_commit = check_change_can_be_committed(daemon, &requested, reply);
+    const bool clears_all = field_is_true(request, "all") && requested.overrides == 1;
+    const bool clears = clears_all || (requested.overrides == 1 && requested.override->over);
 
-    /* The names of a section mean its counters only if the section has no override itself. */
+    /* A request to clear a section ends the throttles of its counters only if the section has no
+     * override itself, which validate_override_request() reports as a problem. */
     const bool clears_throttles =
-        clears_all || (clears && validate_override_request(daemon, new.override) != NULL);
+        clears_all || (clears && validate_override_request(daemon, requested.override) != NULL);
     bool throttles_ended = false;
     if (can_commit && clears_throttles && daemon->serving) {
-        throttles_ended = control_end_throttles(daemon->control, clears_all ? NULL : new.override);
+        throttles_ended =
+            control_end_throttles(daemon->control, clears_all ? NULL : requested.override);
     }
     if (throttles_ended) {
         char target[CONF_SECTION_TEXT];
         daemon_audit_record_change_author(
             daemon,
             &(struct attribution){
-                "clear", clears_all ? "" : conf_override_format_target(new.override, target),
-                new.override->note});
+                .kind = "clear",
+                .of = clears_all ? "" : conf_override_format_target(requested.override, target),
+                .note = requested.override->note,
+            });
     }
 
     if (clears_all) {
-        expand_clear_all_request(daemon, &new);
+        expand_clear_all_request(daemon, &requested);
     } else if (throttles_ended) {
-        new.overrides = 0; /* only a throttle had these names */
+        requested.overrides = 0; /* only a throttle had these names */
     }
 
-    const bool accepted = can_commit && check_and_fill_in_requested_changes(daemon, &new, reply);
+    const bool accepted =
+        can_commit && check_and_fill_in_requested_changes(daemon, &requested, reply);
     if (accepted) {
-        const int32_t former_limit =
-            apply_local_changes(daemon, &new, "requested by an operator on this host", outcome);
+        const int32_t former_limit = apply_local_changes(
+            daemon, &requested, "requested by an operator on this host", outcome);
         const bool shows_former_limit = !clears && former_limit != LIMIT_UNKNOWN;
         set_field(reply, "from", shows_former_limit ? json_integer(former_limit) : NULL);
         set_field(reply, "version", json_integer((json_int_t)daemon->changes.now.version));
     }
-    conf_changes_free(&new);
+    conf_changes_free(&requested);
     return accepted;
 }

@@ -16,9 +16,9 @@ struct conf_stamp daemon_new_change_version_stamp(const struct daemon *daemon);
  * clocks of running hosts drift apart. */
 enum { CHANGES_REMEMBER_MS = 3600000 };
 /** Make changes as if a member had sent them, and send them to the members.
- * @param new  what changes, with stamps and the times of control_now()'s clock. Version 0
+ * @param made  what changes, with stamps and the times of control_now()'s clock. Version 0
  * @return false: refused; nothing has changed */
-bool daemon_apply_and_gossip_changes(struct daemon *daemon, const struct conf_changes *new,
+bool daemon_apply_and_gossip_changes(struct daemon *daemon, const struct conf_changes *made,
                                      const char *why);
 /** Make the changes that an operator requests: "changes", as conf_changes_serialize() writes them,
  * with the time that is left. With "all", clear all overrides instead of the only one.

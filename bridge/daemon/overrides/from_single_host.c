@@ -1,9 +1,11 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Carry the overrides of a single host over when it becomes a member of a cluster. An operator who
- * has stopped mail to a receiver does not expect it to flow again at that moment, so overrides that
- * lower a limit continue, now for all members. Those that raise one end, because they were not
- * meant for the other members. The same goes for a member that was paused without its bridge.
+ * Carry the overrides and the drain of a single host over when it becomes a member of a cluster.
+ *
+ * An operator who has stopped mail to a receiver does not expect it to flow again at that moment,
+ * so overrides that lower a limit continue, now for all members. Overrides that raise a limit end,
+ * because they were not meant for the other members. The same is done with the pauses that were
+ * made on a member while its bridge was not running.
  */
 #include "bridge/daemon/overrides/from_single_host.h"
 

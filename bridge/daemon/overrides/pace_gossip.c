@@ -1,6 +1,12 @@
 /* SPDX-License-Identifier: MIT */
-/* Poll the paces in the segment, which slow down mail to receivers that have replied "too fast".
- * Log their changes, and exchange them with the other members. */
+/*
+ * Log the paces, and exchange them with the other members. A *pace* is the gap that workers keep
+ * between messages to a receiver that has replied "too fast", or a pause of that mail.
+ *
+ * Workers keep the paces in a table in the segment (shm/table/paces.h), which this file polls. For
+ * each row, a struct known_pace remembers what was last logged and sent. The members get *news*:
+ * the present gap, and the numbers of messages and refusals since the last news.
+ */
 #include "bridge/daemon/overrides/pace_gossip.h"
 
 #include "base/macros.h"
@@ -21,6 +27,10 @@ static void log_pace_ended(struct daemon *daemon, struct known_pace *known) {
     }
 }
 
+/* Log a pace that delays mail, if it has changed or is paused. The lines of one pace are at least
+ * LOG_MS apart, except for the first of a pause. The first line also adds an entry to the audit
+ * log.
+ * @param is_observed  its limit has `enforce = no` */
 static void log_pace(struct daemon *daemon, struct known_pace *known,
                      const struct pace_entry *entry, bool is_observed) {
     const struct pace_names *names = &entry->names;
@@ -99,9 +109,9 @@ static bool send_news(struct daemon *daemon, struct known_pace *known,
     return true;
 }
 
-/* Forget the last pace of a row, which now has another one. */
-static void begin_row(struct daemon *daemon, struct known_pace *known,
-                      const struct pace_entry *entry) {
+/* Forget the last pace of a row, which now holds another one. */
+static void reset_known_pace(struct daemon *daemon, struct known_pace *known,
+                             const struct pace_entry *entry) {
     log_pace_ended(daemon, known);
     *known = (struct known_pace){.id = entry->id};
 
@@ -112,7 +122,8 @@ static void begin_row(struct daemon *daemon, struct known_pace *known,
     }
 }
 
-/* delaying: the number of paces that delay mail */
+/* @param delaying    the number of paces that delay mail
+ * @param lacks_room  the table of refused streams is full */
 static void warn_of_full_tables(struct daemon *daemon, uint32_t delaying, bool lacks_room) {
     struct log_rate *rate = &daemon->throttles.paces_full_rate;
 
@@ -138,25 +149,25 @@ void daemon_paces_poll(struct daemon *daemon) {
         const uint32_t row = (first + i) % PACES_MAX;
         struct known_pace *known = &state->pace[row];
         struct pace_entry entry;
-        struct ruleset_match limit;
-        if (!control_read_pace(daemon->control, row, &entry, &limit)) {
+        struct ruleset_match match;
+        if (!control_read_pace(daemon->control, row, &entry, &match)) {
             log_pace_ended(daemon, known);
             continue;
         }
         if (known->id != entry.id) {
-            begin_row(daemon, known, &entry);
+            reset_known_pace(daemon, known, &entry);
         }
 
         lacks_room = entry.lacks_room;
         if (entry.delays_mail) {
             delaying++;
-            log_pace(daemon, known, &entry, limit.observed);
+            log_pace(daemon, known, &entry, match.observed);
         } else {
             log_pace_ended(daemon, known);
         }
 
         const bool is_shared =
-            daemon->conf->clustered && !conf_is_per_node(limit.option) && !limit.observed;
+            daemon->conf->clustered && !conf_is_per_node(match.option) && !match.observed;
         if (is_shared && sent < SENDS_MAX && send_news(daemon, known, &entry)) {
             sent++;
             state->pace_row = row + 1;

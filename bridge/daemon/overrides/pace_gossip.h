@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * Log the paces (shm/table/paces.h), and tell the members how many messages and refusals each has
- * had here. A pace is named after its counter, so only hosts that count as one address wait for the
- * same. Nothing is acknowledged. A pause and an end are repeated, and a lost refusal is made up for
- * by the next news.
+ * Log the paces (shm/table/paces.h), and report to the members how many messages and refusals each
+ * has had here. A pace is named after its counter, so hosts share a pace only if they share that
+ * counter. Nothing is acknowledged. A pause and an end are repeated, and the next news makes up for
+ * a lost refusal.
  */
 #include "bridge/daemon/internal.h"
 

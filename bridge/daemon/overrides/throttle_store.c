@@ -1,6 +1,13 @@
 /* SPDX-License-Identifier: MIT */
-/* Write the throttles to a state file, and read them back into a new segment. The file holds the
- * time that each has left, in the format of the runtime changes. */
+/*
+ * Write the throttles (shm/table/throttle.h) to a state file, and read them back into a new segment
+ * after a boot.
+ *
+ * The text of the file is in the format of the runtime changes, with the time that each throttle
+ * has left. Of the two numbers in the head of a state file, `epoch` is the wall-clock time of the
+ * write, from which the downtime is computed. `digest` is the number of the segment, which shows
+ * whether the file is from before the present one.
+ */
 #include "bridge/daemon/overrides/throttle_store.h"
 
 #include <stdlib.h>
@@ -16,7 +23,7 @@ static void log_failure(struct daemon *daemon, const char *event, const char *er
 
 void daemon_throttles_store(struct daemon *daemon) {
     struct throttles *state = &daemon->throttles;
-    struct conf_changes list = {.version = 1};
+    struct conf_changes list = {.version = 1}; /* version 0 would be written as an empty text */
     struct throttle_entry entry;
     char error[1024] = "out of memory";
     bool is_complete = true;
@@ -32,15 +39,13 @@ void daemon_throttles_store(struct daemon *daemon) {
         }
     }
 
-    char *text = is_complete ? conf_changes_serialize(&list, true) : NULL;
-    int result = -1;
-    if (text != NULL) {
-        result =
-            state_store(daemon->state, STATE_THROTTLES, (uint64_t)time(NULL),
-                        checkpoint_segment_id(daemon), text, strlen(text), error, sizeof error);
-    }
+    char *text = is_complete ? conf_changes_serialize(&list, /* all = */ true) : NULL;
+    const bool is_stored =
+        text != NULL &&
+        state_store(daemon->state, STATE_THROTTLES, (uint64_t)time(NULL),
+                    checkpoint_segment_id(daemon), text, strlen(text), error, sizeof error) == 0;
 
-    state->unstored = result != 0;
+    state->unstored = !is_stored;
     state->store_next = daemon->now + (state->unstored ? COMPLAIN_MS : STORE_MS);
     if (state->unstored) {
         log_failure(daemon, "lowerings_not_stored", error);
@@ -49,9 +54,10 @@ void daemon_throttles_store(struct daemon *daemon) {
     conf_changes_free(&list);
 }
 
-/* Take the steps that a throttle would have taken in this time. @return false: it has ended */
-static bool apply_elapsed_throttle_recovery_steps(struct conf_override *throttle,
-                                                  uint64_t elapsed_ms) {
+/* Take the steps of recovery that a throttle would have taken in this time. Its `ms` is the time
+ * that is left of its present step, before and after.
+ * @return false: it has ended */
+static bool age_throttle(struct conf_override *throttle, uint64_t elapsed_ms) {
     while (throttle->ms <= elapsed_ms) {
         if (throttle->over || !back_off_recover_step(throttle)) {
             return false;
@@ -62,8 +68,10 @@ static bool apply_elapsed_throttle_recovery_steps(struct conf_override *throttle
     return true;
 }
 
-/* Parse the stored throttles, if an earlier segment has written them; this one still has its own.
- * loaded: the result of state_load(). @return false: the file cannot be used */
+/* Parse the stored throttles if an earlier segment has written them. Otherwise leave *out empty,
+ * because the present segment still has its own.
+ * @param loaded  the result of state_load(): positive if loaded, 0 if missing, negative on errors
+ * @return false: the file cannot be used */
 static bool parse_stored_throttles(const struct daemon *daemon, int loaded,
                                    const struct state_saved *saved, struct conf_changes *out) {
     if (loaded < 0) {
@@ -86,12 +94,12 @@ void daemon_throttles_restore(struct daemon *daemon) {
 
     /* Only the wall clock ran while the host was down. If it went back, no time has passed. */
     const uint64_t clock = (uint64_t)time(NULL);
-    const uint64_t passed_ms = clock > saved.epoch ? 1000 * (clock - saved.epoch) : 0;
+    const uint64_t elapsed_ms = clock > saved.epoch ? 1000 * (clock - saved.epoch) : 0;
     for (uint32_t i = 0; i < list.overrides; i++) {
         struct conf_override *throttle = &list.override[i];
-        if (throttle->limit >= 0 && apply_elapsed_throttle_recovery_steps(throttle, passed_ms)) {
+        if (throttle->limit >= 0 && age_throttle(throttle, elapsed_ms)) {
             throttle->ms += daemon->now;
-            control_add_throttle(daemon->control, throttle, true);
+            control_add_throttle(daemon->control, throttle, /* local = */ true);
         }
     }
 

@@ -1,6 +1,15 @@
 /* SPDX-License-Identifier: MIT */
-/* Find the runtime changes that time brings: the end of a quarantine or of an override, a new day
- * for `warm_up`, and the opening or closing of `hours`. */
+/*
+ * Find the runtime changes that time brings, for change_gossip.c to propose and send:
+ * - An override expires.
+ * - A quarantine ends, so the part of the rate limits that a former member had can be used again.
+ * - A new day begins, on which a limit with `warm_up` is higher.
+ * - The `hours` of a limit open or close.
+ *
+ * All members must compute the same limits, so the day and the minute are themselves fields of the
+ * runtime changes. They follow the wall clock that most members have: `changes->clock_offset`,
+ * which is 0 while that is unknown.
+ */
 #include "bridge/daemon/overrides/timed_changes.h"
 
 #include "base/macros.h"
@@ -11,10 +20,20 @@
 #include "conf/cluster/windows.h"
 #include "conf/time/hours.h"
 
-enum { HOURS_CHECK_MS = 1000 };
+enum {
+    HOURS_CHECK_MS = 1000, /* between checks of whether hours open or close */
+    WAIT_SESSIONS = 5,     /* a quarantine lasts at least so many session times */
+    MINUTE_S = 60,
+    HOUR_MINUTES = 60,
+};
+
+/* Return whether the list of parts is that of the committed epoch, and has ended no quarantine yet.
+ * Its version is twice the epoch, plus 1 after such an end: conf_record_members_sharing_rates(). */
+static bool parts_are_as_committed(const struct daemon *daemon) {
+    return daemon->changes.now.parts_version == 2 * daemon->configs.epoch;
+}
 
 bool daemon_end_quarantines(struct daemon *daemon) {
-    enum { WAIT_SESSIONS = 5 };
     const struct conf *committed = daemon->configs.committed.conf;
     struct changes *changes = &daemon->changes;
     struct core_member_state state;
@@ -22,7 +41,7 @@ bool daemon_end_quarantines(struct daemon *daemon) {
     if (committed == NULL || committed->quarantined_count == 0) {
         return false;
     }
-    if (changes->now.parts_version != 2 * daemon->configs.epoch) {
+    if (!parts_are_as_committed(daemon)) {
         return false;
     }
 
@@ -38,11 +57,11 @@ bool daemon_end_quarantines(struct daemon *daemon) {
     const struct conf_windows windows = conf_longest_rate_windows(committed);
     const uint64_t short_window_ms = conf_padded_window_ms(windows.unstored);
     const uint64_t min_wait_ms = (uint64_t)WAIT_SESSIONS * daemon->timers.session;
-    const uint64_t parts = core_quarantines_ready_to_end(daemon->core, daemon->now,
-                                                         conf_padded_window_ms(windows.longest),
-                                                         MAX(short_window_ms, min_wait_ms));
-    conf_record_members_sharing_rates(&changes->now, committed, daemon->configs.epoch, parts);
-    return parts != 0;
+    const uint64_t ended_parts = core_quarantines_ready_to_end(
+        daemon->core, daemon->now, conf_padded_window_ms(windows.longest),
+        MAX(short_window_ms, min_wait_ms));
+    conf_record_members_sharing_rates(&changes->now, committed, daemon->configs.epoch, ended_parts);
+    return ended_parts != 0;
 }
 
 bool daemon_end_expired_overrides(struct daemon *daemon) {
@@ -64,7 +83,7 @@ bool daemon_end_expired_overrides(struct daemon *daemon) {
 uint32_t daemon_next_warm_up_day(struct daemon *daemon) {
     struct changes *changes = &daemon->changes;
     const uint32_t today = (uint32_t)(wall_time(changes->clock_offset, daemon->now) / WALL_DAY_S);
-    const uint32_t day = changes->now.day;
+    const uint32_t agreed_day = changes->now.day;
 
     if (changes->clock_offset == 0 || today == changes->today) {
         return 0;
@@ -78,8 +97,9 @@ uint32_t daemon_next_warm_up_day(struct daemon *daemon) {
 
     /* Do not go back by one day, because the last coordinator's time may be a little ahead. More
      * than a day was a mistake. */
-    const bool is_other_day = today > day || today + 1 < day;
-    if (is_other_day && conf_warm_up_differs_between(daemon->configs.committed.conf, day, today)) {
+    const bool is_other_day = today > agreed_day || today + 1 < agreed_day;
+    if (is_other_day &&
+        conf_warm_up_differs_between(daemon->configs.committed.conf, agreed_day, today)) {
         return today;
     }
     return 0;
@@ -88,8 +108,8 @@ uint32_t daemon_next_warm_up_day(struct daemon *daemon) {
 /* Advance the minute of the runtime changes. Another member's clock can be a little ahead, so go
  * back only if the difference is larger than that. */
 static void follow_wall_clock(struct changes *changes, uint64_t now) {
-    enum { TOLERANCE_MINUTES = 2 * WALL_SAME_S / 60 };
-    const uint32_t minute = (uint32_t)(wall_time(changes->clock_offset, now) / 60);
+    enum { TOLERANCE_MINUTES = 2 * WALL_SAME_S / MINUTE_S };
+    const uint32_t minute = (uint32_t)(wall_time(changes->clock_offset, now) / MINUTE_S);
 
     if (changes->clock_offset == 0) {
         return;
@@ -99,13 +119,14 @@ static void follow_wall_clock(struct changes *changes, uint64_t now) {
     }
 }
 
-/* The ceiling is renewed when hours open or close. It is also renewed each hour, because it says
- * when its hours open, and the clock can be corrected. */
+/* The *ceiling* is the bound with which this host closes hours by itself, without a commit. It is
+ * renewed when hours open or close. It is also renewed each hour, because it says when its hours
+ * open, and the clock can be corrected. */
 static bool ceiling_is_outdated(const struct changes *changes, const struct conf *conf) {
     if (changes->clock_offset == 0) {
         return false;
     }
-    return changes->closed_at / 60 != changes->now.minute / 60 ||
+    return changes->closed_at / HOUR_MINUTES != changes->now.minute / HOUR_MINUTES ||
            hours_differ_between_minutes(conf, changes->closed_at, changes->now.minute);
 }
 

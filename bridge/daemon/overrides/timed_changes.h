@@ -9,14 +9,15 @@
  * be about to go down. @return false: it is not time. */
 bool daemon_end_quarantines(struct daemon *daemon);
 
-/** End overrides whose time is over. They stay in the list. @return true: at least one has ended.
- */
+/** End the overrides whose time is over. They stay in the list.
+ * @return true: at least one has ended */
 bool daemon_end_expired_overrides(struct daemon *daemon);
 
 /** Return the new day that all members shall use for warm_up, if this node is the coordinator. A
- * higher limit is then agreed like any other. 0: there is none. */
+ * higher limit is then agreed like any other. Each day is returned only once.
+ * @return 0: there is none */
 uint32_t daemon_next_warm_up_day(struct daemon *daemon);
 
-/** Follow the time for `hours`. Another member can be a little ahead; much more was a mistake.
- * @return true: the proposal must have other hours open */
+/** Advance the minute of the runtime changes, and have the ceiling renewed if it is outdated.
+ * @return true: a new proposal is needed, because other `hours` are open than in the last one */
 bool daemon_advance_clock_for_opening_hours(struct daemon *daemon);
