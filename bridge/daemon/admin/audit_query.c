@@ -276,7 +276,8 @@ static bool lowers_limit(const json_t *entry) {
     return comparable_limit(entry, "to") < comparable_limit(entry, "from");
 }
 
-/* Return the status of an edit on `node` that is not committed yet. */
+/* Return the status of an edit on `node` that is not committed yet.
+ * @param in_contact  this bridge knows which configuration that node has */
 static struct change_status status_of_uncommitted_file(const struct listing *listing,
                                                        const struct daemon *daemon,
                                                        const json_t *entry, const char *node,
@@ -293,7 +294,8 @@ static struct change_status status_of_uncommitted_file(const struct listing *lis
     return make_status("waiting", "no contact with ", node);
 }
 
-/* Return the status of an edit of the configuration file. */
+/* Judge an edit of the configuration file. Its entry has an "epoch" if the edit needs a commit, and
+ * an empty subject if it is about anything other than the number of one limit. */
 static struct change_status judge_file_entry(struct listing *listing, json_t *entry) {
     const struct daemon *daemon = listing->daemon;
     const char *node = field_text(entry, "node");
@@ -334,6 +336,7 @@ static struct change_status judge_file_entry(struct listing *listing, json_t *en
                        is_overridden ? log_format_int(field_number(override, "to")).text : "");
 }
 
+/* Judge an entry of the kind "override", "reply" or "clear", as if its change were not live. */
 static struct change_status judge_override_entry(struct listing *listing, json_t *entry) {
     const json_t *later = exchange_later_entry(listing, entry, "override", "");
     const json_t *in_force = json_object_get(listing->in_force, field_text(entry, "of"));
@@ -360,7 +363,7 @@ static struct change_status judge_override_entry(struct listing *listing, json_t
     return plain_status("ended");
 }
 
-/* Return the status of an entry of the kind "add", "remove", "drain" or "resume". */
+/* Judge an entry of the kind "add", "remove", "drain" or "resume". */
 static struct change_status judge_node_entry(struct listing *listing, json_t *entry) {
     const struct conf *committed = listing->daemon->configs.committed.conf;
     const struct conf_member *member = conf_member_find(committed, field_text(entry, "of"));

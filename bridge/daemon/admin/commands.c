@@ -43,7 +43,8 @@ static void add_config_paths(const struct daemon *daemon, bool pushed, json_t *r
  * a file to all members, unless the request says "force".
  * @param request  NULL: only list them
  * @return false: refused */
-static bool report_reverted_changes(struct daemon *daemon, const json_t *request, json_t *reply) {
+static bool check_for_reverted_changes(struct daemon *daemon, const json_t *request,
+                                       json_t *reply) {
     char reverts[1000];
 
     if (!daemon_describe_reverted_changes(daemon, reverts, sizeof reverts)) {
@@ -66,7 +67,7 @@ static bool report_reverted_changes(struct daemon *daemon, const json_t *request
 static void answer_status(struct daemon *daemon, const json_t *request, json_t *reply) {
     add_config_paths(daemon, daemon->push.used, reply);
     if (field_is_true(request, "reverts")) { /* only on request, because it parses three files */
-        (void)report_reverted_changes(daemon, /* request = */ NULL, reply);
+        (void)check_for_reverted_changes(daemon, /* request = */ NULL, reply);
     }
     admin_add_status(daemon, reply);
 }
@@ -133,7 +134,7 @@ static void answer_reload(struct daemon *daemon, const json_t *request, json_t *
     struct reload_outcome outcome;
     const bool to_all_members = field_is_true(request, "all");
 
-    if (!report_reverted_changes(daemon, request, reply)) {
+    if (!check_for_reverted_changes(daemon, request, reply)) {
         return;
     }
 
@@ -157,7 +158,7 @@ static void answer_reload(struct daemon *daemon, const json_t *request, json_t *
 static void answer_reload_dry_run(struct daemon *daemon, const json_t *request, json_t *reply) {
     struct reload_outcome outcome;
 
-    if (!report_reverted_changes(daemon, request, reply)) {
+    if (!check_for_reverted_changes(daemon, request, reply)) {
         return;
     }
 
@@ -168,7 +169,7 @@ static void answer_reload_dry_run(struct daemon *daemon, const json_t *request, 
 }
 
 /* Change overrides, drains or members: see daemon_apply_operator_changes(). */
-static void answer_change(struct daemon *daemon, const json_t *request, json_t *reply) {
+static void answer_change_request(struct daemon *daemon, const json_t *request, json_t *reply) {
     struct reload_outcome outcome;
 
     if (daemon_apply_operator_changes(daemon, request, reply, &outcome)) {
@@ -224,7 +225,7 @@ static void answer_history(struct daemon *daemon, const json_t *request, json_t 
 }
 
 /* Who changed what: {"since": SECONDS, "find": TEXT}, both optional. */
-static void answer_changes(struct daemon *daemon, const json_t *request, json_t *reply) {
+static void answer_audit_log_query(struct daemon *daemon, const json_t *request, json_t *reply) {
     json_t *changes =
         daemon_audit_query(daemon, field_number(request, "since"), field_text(request, "find"));
 
@@ -251,7 +252,7 @@ static const struct {
     {"status", answer_status, .on_single_host = false},
     {"reload", answer_reload, .on_single_host = false},
     {"reload-dry-run", answer_reload_dry_run, .on_single_host = false},
-    {"change", answer_change, .on_single_host = false},
+    {"change", answer_change_request, .on_single_host = false},
     {"member-dead", answer_member_dead, .on_single_host = false},
     {"nodes", admin_answer_nodes, .on_single_host = true},
     {"quotas", admin_answer_quotas, .on_single_host = true},
@@ -261,7 +262,7 @@ static const struct {
     {"files", admin_answer_files, .on_single_host = false},
     {"events", answer_events, .on_single_host = true},
     {"history", answer_history, .on_single_host = true},
-    {"changes", answer_changes, .on_single_host = true},
+    {"changes", answer_audit_log_query, .on_single_host = true},
     {"sign", answer_sign, .on_single_host = true},
     {"restart-needed", answer_restart_needed, .on_single_host = true},
 };

@@ -18,8 +18,9 @@
 
 enum {
     COUNTERS_MAX = 5000, /* of one node in one reply */
-    NO_SHARE = -1,       /* the share of a node is not known */
+    NO_SHARE = -1,       /* the share of a node is unlimited, or not known */
     NO_LIMIT = -1,       /* a counter has no limit, or it is not known */
+    NOT_HEARD = -1,      /* as "silent_ms": this node itself, or one that has sent nothing yet */
     NO_END = 0,          /* nobody knows when a wait ends */
 };
 
@@ -67,7 +68,8 @@ static json_t *node_json(const struct daemon *daemon, const struct node_usage *n
     set_field(out, "state", json_string(states[status->contact]));
     set_field(out, "role", json_string(status->role));
     set_field(out, "silent_ms",
-              json_integer(was_heard ? (json_int_t)(daemon->now - status->protocol.received) : -1));
+              json_integer(was_heard ? (json_int_t)(daemon->now - status->protocol.received)
+                                     : NOT_HEARD));
     set_field(out, "session", json_boolean(status->session));
     add_usage_fields(out, &node->usage);
     return out;
@@ -101,7 +103,7 @@ static void add_draining_member_wait_reason(const struct daemon *daemon,
     const uint64_t end = node->usage.drain_end;
     const int excess = (int)(node->usage.in_use - node->usage.share);
 
-    if (!node->usage.drains) { /* bridges of older versions do not say when a drain ends */
+    if (!node->usage.drains) { /* older versions do not say when a drain ends */
         add_wait_reason(
             daemon, waits, NO_END,
             "%s drains: it holds %d above its share, and its workers end these within %u s of "

@@ -20,7 +20,7 @@
 
 enum {
     TIME_BITS = 48, /* an entry whose time needs more bits is invalid */
-    /* The longest text that is parsed: a full log of both classes, with separators. */
+    /* The longest text that is parsed: a full log, with separators. */
     TEXT_MAX = 2 * (AUDIT_LOG_KEPT + 1) * (AUDIT_LOG_ENTRY_MAX + 1),
     /* After so many messages without a difference, all members agree, and it is not merely that a
      * report was lost. */
@@ -145,13 +145,13 @@ uint32_t audit_log_count_since(const struct audit_log *audit_log, int64_t since_
 
 /* Write a message with these entries, and the checksum of the whole log.
  * @return free() it; NULL: out of memory */
-static char *serialize_entries(const struct audit_log *audit_log, json_t *const *entry,
+static char *serialize_entries(const struct audit_log *audit_log, json_t *const *entries,
                                size_t count) {
     json_t *list = json_array();
     bool is_complete = true;
 
     for (size_t i = 0; i < count; i++) {
-        if (is_complete && json_array_append(list, entry[i]) != 0) {
+        if (is_complete && json_array_append(list, entries[i]) != 0) {
             is_complete = false;
         }
     }

@@ -9,10 +9,10 @@
  * "of" is its subject, a limit or a node, and "node" is where the change was made. The id is a hash
  * of these, the kind and the change's stamp, so recording a change twice adds only one entry.
  *
- * In a cluster, the bridge makes each change itself, and records it at once. On a single host,
- * commands change the segment directly. The bridge then finds a change by comparing the segment
- * with what it saw last, and the command *signs* the change afterwards: it sends its user to the
- * admin socket (struct attribution).
+ * In a cluster, the bridge makes most changes itself, and records them at once. Throttles, and all
+ * changes of a single host, are written directly into the segment, where the bridge finds them by
+ * polling. A command *signs* such a change by sending its user to the admin socket (struct
+ * attribution).
  */
 #include "bridge/daemon/audit/write.h"
 

@@ -275,7 +275,8 @@ static bool request_removal_when_idle(struct daemon *daemon, const char *self) {
     }
 
     joins->until = daemon->now + LEAVE_MS;
-    /* Unlike CONF_LISTED_REMOVED, this entry can be dropped when the list is full. */
+    /* No file names this node, so "as in the file" removes it. If the list of changed nodes is
+     * full, such an entry can be dropped. */
     joins->removing = change_member_list(daemon, self, CONF_LISTED_IN_FILE, /* url = */ "",
                                          "the bridge of this host ends");
     return joins->removing;

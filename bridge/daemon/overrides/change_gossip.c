@@ -562,13 +562,16 @@ static void expand_clear_all_request(const struct daemon *daemon, struct conf_ch
     }
 }
 
+/* @param node  the node that the change is about; "": it is an override */
+static void refuse_change(json_t *reply, const char *node, const char *problem) {
+    admin_add_error_to_reply(reply, "%s%s%s", node, *node != '\0' ? ": " : "", problem);
+}
+
 /* Check the requested entries, and give them their stamps and end times.
  * @return false: refused, and the reply says why */
 static bool check_and_fill_in_requested_changes(const struct daemon *daemon,
                                                 struct conf_changes *requested, json_t *reply) {
     const struct conf_stamp stamp = daemon_new_change_version_stamp(daemon);
-    const char *problem = NULL;
-    const char *node_name = "";
 
     daemon_set_override_end_times(daemon, requested);
 
@@ -579,23 +582,23 @@ static bool check_and_fill_in_requested_changes(const struct daemon *daemon,
     requested->version = 0;
     requested->minute = 0;
 
-    /* Both loops end at the first problem. */
-    for (uint32_t i = 0; problem == NULL && i < requested->overrides; i++) {
-        problem = validate_override_request(daemon, &requested->override[i]);
+    for (uint32_t i = 0; i < requested->overrides; i++) {
+        const char *problem = validate_override_request(daemon, &requested->override[i]);
         requested->override[i].last = stamp;
         requested->override[i].keep = requested->override[i].ms + CHANGES_REMEMBER_MS;
+        if (problem != NULL) {
+            refuse_change(reply, "", problem);
+            return false;
+        }
     }
 
-    for (uint32_t i = 0; problem == NULL && i < requested->nodes; i++) {
-        problem = fill_in_drain_or_member_change(daemon, &requested->node[i]);
+    for (uint32_t i = 0; i < requested->nodes; i++) {
+        const char *problem = fill_in_drain_or_member_change(daemon, &requested->node[i]);
         requested->node[i].last = stamp;
-        node_name = requested->node[i].name;
-    }
-
-    if (problem != NULL) {
-        admin_add_error_to_reply(reply, "%s%s%s", node_name, *node_name != '\0' ? ": " : "",
-                                 problem);
-        return false;
+        if (problem != NULL) {
+            refuse_change(reply, requested->node[i].name, problem);
+            return false;
+        }
     }
     return true;
 }

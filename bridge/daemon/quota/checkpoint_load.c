@@ -27,14 +27,13 @@
 enum {
     CLOCK_ERROR_MAX_S = 3600, /* a file from further in the future shows that the clock is wrong */
     SLACK_S = 60, /* a correct clock differs by less than this from that of the last boot */
-    CLOCKS_AGREE_MS = 5000, /* members have compared their clocks so long after a session */
+    CLOCKS_AGREE_MS = 5000, /* clocks are compared within this time of the first session */
     SAME_BOOT_SLACK_S = 2,  /* taken off an age that was measured within one boot */
     AGE_MIN_S = 1,          /* the age of a single host's record that may be new */
     AGING_BATCH = 4096,     /* counters in one turn of checkpoint_age_by_downtime() */
 };
 
-/* Results of state_load() and state_load_records(). A positive one means that the file is loaded.
- */
+/* Results of state_load() and state_load_records(). A positive one means "loaded". */
 enum { FILE_ERROR = -1, FILE_MISSING = 0 };
 
 /* From record_age_seconds(): this segment has written the record, or the clock is wrong. */
@@ -394,12 +393,12 @@ static void restore_usage(struct daemon *daemon, const struct state_records *fil
         return;
     }
 
-    /* Workers must wait for the bridge before the usage is restored, or none of it is remembered.
-     */
+    /* Workers must wait for the bridge before the usage is restored, or none of that usage is
+     * remembered. */
     checkpoint_make_workers_await_bridge(daemon, KNOWN_WINDOWS_UNCHANGED);
     read_records(daemon, file, nothing_was_sent);
 
-    /* The file says nothing about the time since the workers have stopped waiting for a bridge. */
+    /* The file says nothing about the time since the workers stopped waiting for a bridge. */
     const uint64_t known_above_s =
         age + SLACK_S > waited_s ? age + SLACK_S - waited_s : KNOWN_WINDOWS_ALL;
     checkpoint_make_workers_await_bridge(daemon, known_above_s);

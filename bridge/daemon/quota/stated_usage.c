@@ -204,14 +204,16 @@ static uint32_t window_of_whole_limit(const struct daemon *daemon, const char *n
 
     const struct ruleset rules = control_rules(daemon->control);
     (void)ruleset_decompile(&rules, &conf);
-    for (size_t i = 0; conf != NULL && i < conf->limits; i++) {
-        const struct conf_limit *limit = &conf->limit[i];
-        if (!is_limit_quota_with_parts(limit) ||
-            strcmp(limit->binding, name + strlen(prefix)) != 0) {
-            continue;
-        }
-        if (shortest == 0 || limit->seconds < shortest) {
-            shortest = limit->seconds;
+    if (conf != NULL) {
+        for (size_t i = 0; i < conf->limits; i++) {
+            const struct conf_limit *limit = &conf->limit[i];
+            if (!is_limit_quota_with_parts(limit) ||
+                strcmp(limit->binding, name + strlen(prefix)) != 0) {
+                continue;
+            }
+            if (shortest == 0 || limit->seconds < shortest) {
+                shortest = limit->seconds;
+            }
         }
     }
     conf_free(conf);

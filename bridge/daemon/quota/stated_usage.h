@@ -11,7 +11,7 @@
 #include "shm/control/control.h"
 
 struct stated_usage {
-    struct statement statement; /**< the last one; a single host needs only its id and stage */
+    struct statement statement; /**< the last entry; a single host needs only its id and stage */
     char counter[SLOTSHARE_COUNTER_MAX + 1]; /**< the counter, or the [limit], that it is about */
     uint64_t send_next;                      /**< when to repeat it to the members */
     uint64_t awaited; /**< the member for which the statement waited last; 0: none */
@@ -34,10 +34,12 @@ static inline const struct stated_counter *stated_usage_find(const struct stated
                                                              uint64_t now) {
     const uint64_t hash =
         stated->recent[0].hash != 0 && counter != NULL ? name_hash_text(counter) : 0;
+
+    /* The entries in use come first. */
     for (uint32_t i = 0; i < CONTROL_STATEMENTS && stated->recent[i].hash != 0; i++) {
-        const struct stated_counter *one = &stated->recent[i];
-        if (one->hash == hash && one->term == term && now < one->until) {
-            return one;
+        const struct stated_counter *entry = &stated->recent[i];
+        if (entry->hash == hash && entry->term == term && now < entry->until) {
+            return entry;
         }
     }
     return NULL;

@@ -48,29 +48,29 @@ static bool parse_age(const char **cursor, uint32_t max_count, uint32_t *count, 
     uint64_t number = 0;
 
     (*cursor)++;
-    const bool ok = parse_number(cursor, max_count, &number) && parse_colon(cursor) &&
-                    parse_number(cursor, UINT32_MAX, ms);
+    const bool is_valid = parse_number(cursor, max_count, &number) && parse_colon(cursor) &&
+                          parse_number(cursor, UINT32_MAX, ms);
     *count = (uint32_t)number;
-    return ok;
+    return is_valid;
 }
 
 /* Parse an annotation, "~1,N:MS:C,...". It only serves monitoring, so one that this version does
  * not understand is skipped, and the usage still counts. */
 static void parse_assumptions(const char **cursor, struct control_usage *usage) {
-    const char *text = *cursor + 1;
+    const char *text = *cursor + 1; /* after the '~' */
     uint64_t number = 0;
 
-    bool ok = parse_number(&text, UINT32_MAX, &number) && number == ANNOTATION_VERSION;
-    while (ok && *text == ',' && usage->assumptions < CONTROL_ASSUMPTIONS) {
+    bool is_valid = parse_number(&text, UINT32_MAX, &number) && number == ANNOTATION_VERSION;
+    while (is_valid && *text == ',' && usage->assumptions < CONTROL_ASSUMPTIONS) {
         struct control_assumption *part = &usage->assumed[usage->assumptions++];
-        ok = parse_age(&text, usage->count, &part->count, &part->ms) && parse_colon(&text) &&
-             parse_number(&text, CONTROL_CAUSES - 1, &number);
+        is_valid = parse_age(&text, usage->count, &part->count, &part->ms) && parse_colon(&text) &&
+                   parse_number(&text, CONTROL_CAUSES - 1, &number);
         part->cause = (uint32_t)number;
     }
 
     /* The annotation is valid only if it was read up to the space before the name. */
     *cursor = strchrnul(*cursor, ' ');
-    if (!ok || text != *cursor) {
+    if (!is_valid || text != *cursor) {
         usage->assumptions = 0;
     }
 }
