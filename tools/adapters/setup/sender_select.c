@@ -1,6 +1,11 @@
 /* SPDX-License-Identifier: MIT */
-/* `slotshare __select`: pick the queued messages that count for a sender, by the same names as the
- * limits use. tools/slotshare/sender_select.h describes its input and its output. */
+/* `slotshare __select SENDER [MAIL_OWNER TRUST]`: pick the queued messages that count for a sender,
+ * by the same names as the limits use.
+ *
+ * The input is a list of items, each of which ends with a NUL. With one operand, an item is the
+ * sender of a message. With three, it is the path of a Postfix queue file, and the further operands
+ * are those of struct own_hops. For each match, the output has a line with the item's index from 0,
+ * and the host and the address of struct postfix_sender, separated by tabs. */
 #include "tools/slotshare/sender_select.h"
 
 #include <errno.h>
@@ -34,8 +39,9 @@ static bool read_sender(const char *path, const struct own_hops *hops,
     return true;
 }
 
-/* Is `wanted` the sender, or a wildcard that covers it? This changes `sender`. */
-static bool matches(const char *wanted, char *sender) {
+/* Replace `sender` by ever wider wildcards that cover it, until it equals `wanted`.
+ * @return false: `wanted` is neither the sender nor one of its wildcards */
+static bool widen_until_equal(const char *wanted, char *sender) {
     while (strcmp(wanted, sender) != 0) {
         if (!name_widen_to_parent_wildcard(sender)) {
             return false;
@@ -55,11 +61,11 @@ static int refuse_sender(const char *operand, bool is_unknown_user) {
 int select_by_sender(int argc, char **argv) {
     enum { SENDER, MAIL_OWNER, TRUST }; /* the operands */
     char wanted[SLOTSHARE_SENDER_MAX + 1];
-    char buffer[SLOTSHARE_SENDER_MAX + 1];
+    char user_buffer[SLOTSHARE_SENDER_MAX + 1];
 
-    const char *name = sender_resolve_user(argv[SENDER], buffer);
+    const char *name = sender_resolve_user(argv[SENDER], user_buffer);
     if (name == NULL || name_normalize_listed_sender(name, wanted) <= 0) {
-        return refuse_sender(argv[SENDER], name == NULL);
+        return refuse_sender(argv[SENDER], /* is_unknown_user = */ name == NULL);
     }
 
     struct own_hops hops = {0};
@@ -71,8 +77,8 @@ int select_by_sender(int argc, char **argv) {
 
     int status = EX_OK;
     char *item = NULL;
-    size_t size = 0;
-    for (size_t i = 0; status == EX_OK && getdelim(&item, &size, '\0', stdin) > 0; i++) {
+    size_t item_capacity = 0;
+    for (size_t item_index = 0; getdelim(&item, &item_capacity, '\0', stdin) > 0; item_index++) {
         struct postfix_sender sender = {.name = ""};
 
         /* With one operand, each item is a sender. Otherwise, it is the path of a queue file. */
@@ -83,8 +89,11 @@ int select_by_sender(int argc, char **argv) {
             status = EX_UNAVAILABLE;
         }
 
-        if (matches(wanted, sender.name)) {
-            printf("%zu\t%s\t%s\n", i, sender.host, sender.address);
+        if (widen_until_equal(wanted, sender.name)) {
+            printf("%zu\t%s\t%s\n", item_index, sender.host, sender.address);
+        }
+        if (status != EX_OK) {
+            break;
         }
     }
 

@@ -1,13 +1,19 @@
 /* SPDX-License-Identifier: MIT */
-/* Search the parameters and the tables of Postfix's header_checks with regular expressions. The
- * rules in a table are only matched as text, and are never evaluated. */
+/* Find out whether Postfix's header_checks can remove the Received header that names a message's
+ * login. Its parameters name tables, as in "pcre:/etc/postfix/header_checks", and a table has rules
+ * such as this one:
+ *
+ *     /^Received:.*Authenticated/ IGNORE
+ *
+ * Both are searched with regular expressions. The rules are only matched as text, and are never
+ * evaluated. */
 #include "tools/adapters/postfix/lib/checks_text.h"
 
 #include <regex.h>
 #include <stdio.h>
 
 bool checks_next_match(const char **text, const char *pattern, char out[PATH_MAX]) {
-    enum { WHOLE = 0, WANTED = 2, GROUPS };
+    enum { WHOLE = 0, WANTED = 2, GROUPS }; /* indexes of the groups in a match */
     regex_t compiled;
     regmatch_t group[GROUPS];
 
@@ -43,7 +49,7 @@ bool checks_change_header(const char *rules) {
     /* An "if" names the header, and the action comes before the next "endif". */
     static const char before_endif[] = "^if [^#]*" HEADER "((.|\n+[^e])*)" CHANGE;
 
-    char rest[PATH_MAX];
-    return checks_next_match(&rules, in_one_rule, rest) ||
-           checks_next_match(&rules, before_endif, rest);
+    char unused[PATH_MAX];
+    return checks_next_match(&rules, in_one_rule, unused) ||
+           checks_next_match(&rules, before_endif, unused);
 }

@@ -1,19 +1,22 @@
 /* SPDX-License-Identifier: MIT */
-/* Read the starter's note on when a rule of header_checks could remove Received headers.
- * header_rule.h has its format. */
+/* Read the period in which a rule of header_checks could remove Received headers. The starter,
+ * which is the process that runs the watcher, writes it to HEADER_RULE_FILE. The first line has the
+ * version of the format, and the start and the end of the period in seconds since 1970:
+ *
+ *     1 1767225600 0 */
 #include "tools/adapters/postfix/lib/header_rule.h"
 
 #include <fcntl.h>
 #include <stdlib.h>
 #include <unistd.h>
 
-enum { NOTE_VERSION = 1 };
+enum { FORMAT_VERSION = 1 };
 
 struct header_rule header_rule_parse(const char *text) {
     struct header_rule rule = {0};
     char *rest = NULL;
 
-    if (strtol(text, &rest, 10) == NOTE_VERSION) {
+    if (strtol(text, &rest, 10) == FORMAT_VERSION) {
         rule.since = (time_t)strtoll(rest, &rest, 10);
         rule.until = (time_t)strtoll(rest, NULL, 10);
     }

@@ -18,6 +18,7 @@ struct header_rule {
     time_t until; /**< 0: it still exists */
 };
 
+/** Parse the text of the file. Another version gives all 0, as if there had been no rule. */
 struct header_rule header_rule_parse(const char *text);
 
 /** Read the file, from Postfix's queue directory as the working directory. */

@@ -44,7 +44,7 @@
 #define WATCHER_SERVICE "private/slotshare-watcher" /* of spawn(8); it starts a watcher */
 #define WATCHER_OFF WATCHER_DIRECTORY "/off"        /* `slotshare postfix off` awaits a restart */
 
-/** The reason of a deferral has a fixed format: DEFERRAL_MARK, a text for people, and the route tag
+/** The reason of a deferral has a fixed format: DEFERRAL_MARK, a readable text, and the route tag
  * " <SERVICE DOMAIN HOST>". The watcher reads the mark and the tag back from `postqueue -j`, never
  * the text. No other data survives when Postfix suspends a destination and copies the reason to its
  * other mail. With NO_RETRY before the ">", only that other mail is retried early. Queued mail
@@ -85,7 +85,12 @@ enum loss {
 };
 
 static inline const char *loss_name(enum loss loss) {
-    static const char *const words[LOSSES] = {"", "unnamed", "unreadable", "untrusted"};
+    static const char *const words[LOSSES] = {
+        [LOSS_NONE] = "",
+        [LOSS_UNNAMED] = "unnamed",
+        [LOSS_UNREADABLE] = "unreadable",
+        [LOSS_UNTRUSTED] = "untrusted",
+    };
     return words[loss];
 }
 
@@ -98,7 +103,11 @@ enum stage {
 };
 
 static inline const char *stage_name(enum stage stage) {
-    static const char *const words[STAGES] = {"", "attempt", "accepted"};
+    static const char *const words[STAGES] = {
+        [STAGE_ONLY] = "",
+        [STAGE_ATTEMPT] = "attempt",
+        [STAGE_ACCEPTED] = "accepted",
+    };
     return words[stage];
 }
 
@@ -113,7 +122,10 @@ enum ending {
 };
 
 static inline const char *session_ending_name(enum ending ending) {
-    static const char *const words[ENDINGS] = {"failed", "idle", "quit", "opaque", "other"};
+    static const char *const words[ENDINGS] = {
+        [ENDING_FAILED] = "failed", [ENDING_IDLE] = "idle",   [ENDING_QUIT] = "quit",
+        [ENDING_OPAQUE] = "opaque", [ENDING_OTHER] = "other",
+    };
     return words[ending];
 }
 
@@ -127,6 +139,11 @@ enum outcome {
 };
 
 static inline const char *outcome_name(enum outcome outcome) {
-    static const char *const words[OUTCOMES] = {"", "refused", "failed", "served"};
+    static const char *const words[OUTCOMES] = {
+        [OUTCOME_UNKNOWN] = "",
+        [OUTCOME_REFUSED] = "refused",
+        [OUTCOME_FAILED] = "failed",
+        [OUTCOME_SERVED] = "served",
+    };
     return words[outcome];
 }

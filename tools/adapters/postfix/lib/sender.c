@@ -1,9 +1,18 @@
 /* SPDX-License-Identifier: MIT */
-/* Find the sender of a message in its queue file: read the records of the envelope, and then follow
- * the Received headers through the operator's own hops. sender.h says which are believed. */
+/* Find the sender of a message in its Postfix queue file.
+ *
+ * A queue file is a sequence of records: first the envelope, and then the lines of the message. If
+ * the envelope has a login, that is the sender. Otherwise, the Received headers are read from the
+ * top. Each describes one *hop*: a submission of the message by a client or a local user.
+ *
+ * An *own hop* comes from the operator's systems, such as a content filter, so the header below it
+ * is genuine. The first other hop is the *entry*, where the message came from its author. Only the
+ * headers down to the entry, the *trail*, are believed. If the entry names no login or local user,
+ * the envelope sender is used, and a *loss* (enum loss) reports a name that could not be read. */
 #include "tools/adapters/postfix/lib/sender.h"
 
 #include <arpa/inet.h>
+#include <limits.h>
 #include <stdlib.h>
 #include <strings.h>
 #include <sys/stat.h>
@@ -12,9 +21,9 @@
 #include "base/macros.h"
 #include "conf/base/sender.h"
 
-#define LOOPBACK "127.0.0.0/8+::1/128"
+#define LOOPBACK "127.0.0.0/8+::1/128" /* in the format of own_hops.trust */
 
-/* @return NULL: the text begins otherwise */
+/* Return the rest of the text after this prefix, or NULL if it has no such prefix. */
 static const char *after_prefix(const char *text, const char *prefix) {
     return strncmp(text, prefix, strlen(prefix)) == 0 ? text + strlen(prefix) : NULL;
 }
@@ -22,37 +31,38 @@ static const char *after_prefix(const char *text, const char *prefix) {
 /* ---- the records of a queue file (rec_type.h and record.c in Postfix) ---- */
 
 enum {
+    RECORD_NONE = 0, /* not in the file: there are no more records */
     RECORD_SIZES = 'C',
     RECORD_TIME = 'T',
     RECORD_SENDER = 'S',
     RECORD_ATTRIBUTE = 'A',
     RECORD_RECIPIENT = 'R',
-    RECORD_DELIVERED = 'D',
-    RECORD_MESSAGE = 'M',
-    RECORD_LINE = 'N',
-    RECORD_PART_OF_LINE = 'L',
+    RECORD_DELIVERED = 'D',    /* a recipient that is done */
+    RECORD_MESSAGE = 'M',      /* the lines of the message follow */
+    RECORD_LINE = 'N',         /* a whole line, or the last part of a long one */
+    RECORD_PART_OF_LINE = 'L', /* the line goes on in the next record */
     RECORD_AFTER_MESSAGE = 'X',
-    RECORD_POINTER = 'p' /* a milter's change is at the end of the file */
+    RECORD_POINTER = 'p' /* a jump, because a milter's changes are at the end of the file */
 };
 
 enum {
-    RECORDS_MAX = 5000,
-    HEAD_MIN = 2, /* the bytes of a record's type and length */
+    RECORDS_MAX = 5000, /* pointer records could form a loop, so reading stops after so many */
+    HEAD_MIN = 2, /* the head of a record is one byte for its type, and 1 to 4 for its length */
     HEAD_MAX = 5,
-    TEXT_MAX = 2048 /* so much of a record's text is read */
+    TEXT_MAX = 2048 /* a longer text of a record is cut */
 };
 
 struct reader {
     int fd;
     off_t next;       /* the offset of the next record */
-    unsigned records; /* how many were read; pointers could form a loop */
+    unsigned records; /* the number of records that were read */
     unsigned char block[8192];
     off_t block_start, block_end; /* the part of the file that is in `block` */
-    int type;                     /* of the last record; 0: there are no more */
-    char text[TEXT_MAX + 1];      /* its beginning */
+    int type;                     /* the type of the current record, or RECORD_NONE */
+    char text[TEXT_MAX + 1];      /* the beginning of the current record's text */
 };
 
-/* Read another block, unless this one has all that is needed of the next record. */
+/* Read a new block at the next record, unless the current block has all that is needed of it. */
 static void fill_block(struct reader *in) {
     const bool has_end_of_file =
         in->block_end > 0 && in->block_end - in->block_start < (off_t)sizeof in->block;
@@ -65,14 +75,14 @@ static void fill_block(struct reader *in) {
     }
 }
 
-/* Each record has a type, a length and its text. The length is in groups of 7 bits, the lowest
- * first.
- * @return false: there are no more */
+/* Make the next record the current one. Each has a type, a length and its text. The length is in
+ * groups of 7 bits, the lowest first.
+ * @return false: there are no more records */
 static bool read_record(struct reader *in) {
     enum { MORE = 0x80, GROUP_BITS = 7 }; /* MORE: another group follows */
 
     fill_block(in);
-    in->type = 0;
+    in->type = RECORD_NONE;
     if (in->next + HEAD_MIN > in->block_end) {
         return false;
     }
@@ -83,7 +93,7 @@ static bool read_record(struct reader *in) {
 
     const unsigned char *record = in->block + (in->next - in->block_start);
     const size_t left = (size_t)(in->block_end - in->next);
-    size_t head = 1;
+    size_t head = 1; /* the bytes of the head so far, beginning with the type */
     size_t length = 0;
     do {
         length |= (size_t)(record[head] & (MORE - 1)) << (GROUP_BITS * (head - 1));
@@ -109,7 +119,8 @@ static bool read_record(struct reader *in) {
     return true;
 }
 
-/* Read the beginning of the next line of the headers. After the last one, the text is "". */
+/* Read the beginning of the next line of the message, and skip the further parts of a long line.
+ * The text is "" at the empty line after the headers, and at the end of the message. */
 static void read_header_line(struct reader *in) {
     bool is_within_line = in->type == RECORD_PART_OF_LINE;
     while (read_record(in) && in->type != RECORD_AFTER_MESSAGE) {
@@ -124,7 +135,10 @@ static void read_header_line(struct reader *in) {
     in->text[0] = '\0';
 }
 
-/* ---- the operator's hops ---- */
+/* ---- the list of the operator's hops ---- */
+
+/* These functions search a list in the format of own_hops.trust, which can be NULL. An example is
+ * "192.0.2.0/24+uid:113+port:10025". A word is not terminated, but points into the list. */
 
 static const char *next_word(const char *list) {
     const char *plus = strchr(list, '+');
@@ -141,24 +155,25 @@ static bool lists_number(const char *list, const char *prefix, long number) {
     return false;
 }
 
-/* word: begins with ADDRESS/BITS, or is another kind of word */
+/* Does the word begin with a network, as ADDRESS/BITS, that contains this address? */
 static bool is_in_network(const char *address, const char *word) {
     const int family = strchr(address, ':') != NULL ? AF_INET6 : AF_INET;
     const size_t length = strcspn(word, "/+");
     unsigned char client[sizeof(struct in6_addr)] = {0};
     unsigned char network[sizeof(struct in6_addr)] = {0};
-    char text[INET6_ADDRSTRLEN] = "";
+    char network_text[INET6_ADDRSTRLEN] = "";
 
-    memcpy(text, word, MIN(length, sizeof text - 1));
+    memcpy(network_text, word, MIN(length, sizeof network_text - 1));
     if (word[length] != '/' || inet_pton(family, address, client) != 1 ||
-        inet_pton(family, text, network) != 1) {
+        inet_pton(family, network_text, network) != 1) {
         return false;
     }
 
-    const unsigned long bits = strtoul(word + length + 1, NULL, 10);
-    for (size_t i = 0; i < bits && i < 8 * sizeof client; i++) {
-        const int differing_bits = client[i / 8] ^ network[i / 8];
-        if ((differing_bits & (0x80 >> (i % 8))) != 0) {
+    /* Compare the prefix bit by bit, from the highest bit of the first byte on. */
+    const unsigned long prefix_bits = strtoul(word + length + 1, NULL, 10);
+    for (size_t bit = 0; bit < prefix_bits && bit < CHAR_BIT * sizeof client; bit++) {
+        const int differing_bits = client[bit / CHAR_BIT] ^ network[bit / CHAR_BIT];
+        if ((differing_bits & (0x80 >> (bit % CHAR_BIT))) != 0) {
             return false;
         }
     }
@@ -176,22 +191,28 @@ static bool lists_address(const char *list, const char *address) {
 
 /* ---- the envelope ---- */
 
-enum { ID_BYTES = 40 };
+enum { QUEUE_ID_BYTES = 40, UNKNOWN_PORT = -1 };
 
 struct envelope {
     const char *queue_id;
-    char earlier_id[ID_BYTES]; /* the queue ID with which the message has come in; "": unknown */
+    /* The queue ID that an earlier hop has passed on with XFORWARD; "": none. */
+    char earlier_id[QUEUE_ID_BYTES];
     char login[SLOTSHARE_SENDER_MAX + 1];
-    char from[TEXT_MAX + 1];
-    bool has_from;   /* `from` was read, even if it is empty */
-    bool has_client; /* the message has come over the network */
+    char from[TEXT_MAX + 1]; /* the envelope sender */
+    bool has_from;           /* `from` was read, even if it is empty */
+    bool has_client;         /* the message has come over the network */
     bool is_from_loopback;
-    long port; /* the port on which it has come */
+    long port; /* the server port on which the message has come in */
     time_t arrived_at;
 };
 
-/* Find DOMAIN=USER in SRS0=HASH=TIME=DOMAIN=USER, or in SRS1=HASH=HOST==HASH=TIME=DOMAIN=USER.
- * The first separator can also be '+' or '-'. @return NULL: it is no such address */
+/* A forwarder that uses the Sender Rewriting Scheme (SRS) wraps the original sender in an address
+ * of its own. That has one of these forms, in which the first separator can also be '+' or '-':
+ *
+ *     SRS0=HASH=TIME=DOMAIN=USER@FORWARDER
+ *     SRS1=HASH=HOST==HASH=TIME=DOMAIN=USER@FORWARDER
+ *
+ * @return the address from DOMAIN on; NULL: it is no SRS address */
 static const char *find_original_in_srs(const char *address) {
     enum { TAG_BYTES = sizeof "SRS0" - 1 };
     const bool is_srs0 = strncasecmp(address, "SRS0", TAG_BYTES) == 0;
@@ -203,7 +224,8 @@ static const char *find_original_in_srs(const char *address) {
     }
 
     /* Skip the fields before the domain. None is empty, so "==" is one separator. */
-    const int fields = is_srs0 ? 2 : 4;
+    enum { SRS0_FIELDS = 2, SRS1_FIELDS = 4 };
+    const int fields = is_srs0 ? SRS0_FIELDS : SRS1_FIELDS;
     const char *separator = address + TAG_BYTES;
     for (int field = 0; field < fields && separator != NULL; field++) {
         if (separator[1] == '\0') {
@@ -218,11 +240,14 @@ static const char *find_original_in_srs(const char *address) {
     return separator + 1;
 }
 
-/* Anybody can write any envelope sender, so that gets a prefix, and cannot use up a login's count.
- * What follows a '+' or '=' differs for each message with VERP, so it is left out.
+/* Write the name under which an envelope sender counts: "from:USER@DOMAIN", or "" for the null
+ * sender. Anybody can write any envelope sender, so the prefix keeps it from using up a login's
+ * count. With VERP, the user differs for each message after a '+' or '=', so that part is left out.
  *
- * Postfix has never checked the original in another forwarder's SRS address, so that gets a suffix,
- * and matches no pattern for its domain. The operator's own SRS turns such an address into SRS1. */
+ * An SRS address counts as its original sender. If another forwarder has made the address, Postfix
+ * has never checked that sender, so the name gets the suffix ".srs", and matches no pattern for its
+ * domain. The operator's own SRS turns such an address into SRS1, so with `has_own_srs`, an SRS0
+ * address is the operator's. */
 static void name_envelope_sender(const char *address, bool has_own_srs,
                                  char out[SLOTSHARE_SENDER_MAX + 1]) {
     enum { USER_MAX = 64, DOMAIN_MAX = 255 };
@@ -256,22 +281,24 @@ static void name_envelope_sender(const char *address, bool has_own_srs,
     sender_normalize(name, out);
 }
 
-static void read_attribute(char *text, struct envelope *out) {
-    const char *name = strsep(&text, "=");
-    if (text == NULL) {
+/* Store an attribute of the envelope, which has the form NAME=VALUE. This overwrites the '='. */
+static void read_attribute(char *attribute, struct envelope *out) {
+    char *value = attribute;
+    const char *name = strsep(&value, "=");
+    if (value == NULL) {
         return;
     }
 
     if (strcmp(name, "sasl_username") == 0) {
-        sender_normalize(text, out->login);
-    } else if (strcmp(name, "log_ident") == 0 && strcmp(text, out->queue_id) != 0) {
-        (void)snprintf(out->earlier_id, sizeof out->earlier_id, "%s", text);
+        sender_normalize(value, out->login);
+    } else if (strcmp(name, "log_ident") == 0 && strcmp(value, out->queue_id) != 0) {
+        (void)snprintf(out->earlier_id, sizeof out->earlier_id, "%s", value);
     } else if (strcmp(name, "log_client_address") == 0) {
-        out->has_client = *text != '\0';
+        out->has_client = *value != '\0';
     } else if (strcmp(name, "client_address") == 0) {
-        out->is_from_loopback = lists_address(LOOPBACK, text);
+        out->is_from_loopback = lists_address(LOOPBACK, value);
     } else if (strcmp(name, "server_port") == 0) {
-        out->port = strtol(text, NULL, 10);
+        out->port = strtol(value, NULL, 10);
     }
 }
 
@@ -302,24 +329,26 @@ static void read_envelope(struct reader *in, struct envelope *out) {
 
 /* ---- the Received headers ---- */
 
+/* What one Received header says. */
 struct hop {
     enum {
-        HOP_NONE, /* there is no further header */
-        HOP_UNKNOWN,
+        HOP_NONE,    /* there is no further header */
+        HOP_UNKNOWN, /* the header has none of these forms, or is not believed */
         HOP_LOGIN,   /* smtpd(8), of a client that has logged in */
         HOP_CLIENT,  /* smtpd(8): "from HELO (NAME [ADDRESS])" */
         HOP_FILTER,  /* amavis: "from HELO ([ADDRESS])" */
         HOP_USER,    /* pickup(8): "by HOST (Postfix, from userid NUMBER)" */
         HOP_INTERNAL /* an alias, a .forward or a notice: "by HOST (Postfix)" */
     } kind;
-    long user;
-    char address[INET6_ADDRSTRLEN];
+    long user;                            /* for HOP_USER, the user ID */
+    char address[INET6_ADDRSTRLEN];       /* the client's address */
     char login[SLOTSHARE_SENDER_MAX + 1]; /* "": the header does not name it */
-    char host[SLOTSHARE_SENDER_MAX + 1];  /* that of pickup(8) */
-    char id[ID_BYTES];                    /* "": it has none */
+    char host[SLOTSHARE_SENDER_MAX + 1];  /* for HOP_USER, the host on which pickup(8) has run */
+    char id[QUEUE_ID_BYTES];              /* the queue ID; "": the header has none */
 };
 
-/* comment: "(NAME [ADDRESS])" or "([ADDRESS])", up to the end of the line */
+/* Read a client's address, and so find the kind of the hop. Any other form changes nothing.
+ * @param comment  "(NAME [ADDRESS])" or "([ADDRESS])", up to the end of the line */
 static void parse_client_address(const char *comment, struct hop *out) {
     const char *bracket = strchr(comment, '[');
     if (bracket == NULL || (bracket[-1] != ' ' && bracket[-1] != '(')) {
@@ -335,7 +364,9 @@ static void parse_client_address(const char *comment, struct hop *out) {
     }
 }
 
-/* A client chooses its HELO, but Postfix replaces the spaces and parentheses in it. */
+/* Find the kind of a hop in the first line of its header, after "Received: ". The first '(' is
+ * Postfix's own: a client chooses its HELO, but Postfix replaces the spaces and parentheses in it.
+ */
 static void parse_first_line(char *text, struct hop *out) {
     static const char before_user[] = ", from userid ";
     const char *comment = strchr(text, '(');
@@ -373,8 +404,9 @@ static void parse_queue_id(const char *text, struct hop *out) {
     }
 }
 
-/* The login counts whatever the first line is, because a long HELO can break that one. */
-static void parse_further_line(char *text, struct hop *out) {
+/* Look for a login in a continuation line of the header. It counts whatever the first line was,
+ * because a long HELO can break the form of the first line. */
+static void parse_login(char *text, struct hop *out) {
     const char *login = after_prefix(text, "\t(Authenticated sender: ");
     const char *with = after_prefix(text, "\tby ") != NULL ? strstr(text, " with ") : NULL;
 
@@ -403,7 +435,7 @@ static struct hop read_hop(struct reader *in) {
     read_header_line(in);
     while (in->text[0] == '\t' || in->text[0] == ' ') {
         parse_queue_id(in->text, &hop);
-        parse_further_line(in->text, &hop);
+        parse_login(in->text, &hop);
         read_header_line(in);
     }
 
@@ -417,18 +449,20 @@ static struct hop read_hop(struct reader *in) {
 /* ---- the way through the operator's hops ---- */
 
 struct trail {
-    struct hop top, entry;          /* the first header, and the first that shows no own hop */
-    char address[INET6_ADDRSTRLEN]; /* as in struct postfix_sender */
-    bool has_passed_hop;
-    bool has_passed_filter; /* one of those hops was trusted by its port or its user */
-    bool lacks_earlier_id;  /* no header up to the entry has that of the envelope */
-    bool is_notice;         /* Postfix or a filter has made the message, so it has no entry */
+    struct hop top;                 /* the first header */
+    struct hop entry;               /* the first header that shows no own hop */
+    char address[INET6_ADDRSTRLEN]; /* the farthest own hop that is another host; "": none */
+    bool has_passed_hop;            /* the message has come through an own hop */
+    bool has_passed_filter;         /* an own hop was trusted by its port or its user */
+    bool lacks_earlier_id;          /* no header of the trail has the envelope's earlier_id */
+    bool is_notice; /* Postfix or a filter has made the message, so it has no entry */
 };
 
 static bool is_from_filter_port(const struct envelope *envelope, const struct own_hops *own) {
     return envelope->is_from_loopback && lists_number(own->trust, "port:", envelope->port);
 }
 
+/* Read the first Received header, which Postfix itself should have written. */
 static struct hop read_top_hop(struct reader *in, const struct own_hops *own,
                                const struct envelope *envelope) {
     struct stat file;
@@ -450,12 +484,13 @@ static struct hop read_top_hop(struct reader *in, const struct own_hops *own,
 /* Read the Received headers from the top, for as long as they show hops of the operator.
  *
  * Local programs also connect over loopback, so only one such client is taken for the filter: that
- * on the filter's port. Where Postfix has queued the message anew, the port is no longer known. */
+ * on the filter's port. Where Postfix has queued the message again, the port is no longer known.
+ * `expects_filter` is true while the next loopback client would be that filter. */
 static struct trail follow_own_hops(struct reader *in, const struct own_hops *own,
                                     const struct envelope *envelope) {
     const bool has_filter = own->trust != NULL && strstr(own->trust, "port:") != NULL;
     bool expects_filter = is_from_filter_port(envelope, own);
-    bool follows_internal = false;
+    bool last_hop_was_internal = false;
     struct trail trail = {.top = read_top_hop(in, own, envelope),
                           .has_passed_hop = expects_filter,
                           .has_passed_filter = expects_filter,
@@ -464,17 +499,20 @@ static struct trail follow_own_hops(struct reader *in, const struct own_hops *ow
     for (struct hop hop = trail.top;; hop = read_hop(in)) {
         const bool is_client = hop.kind == HOP_CLIENT || hop.kind == HOP_FILTER;
         const bool is_loopback = is_client && lists_address(LOOPBACK, hop.address);
+
+        /* A header in the form of amavis counts only below another own hop. */
         const bool may_be_filter = hop.kind == HOP_FILTER ? trail.has_passed_hop : expects_filter;
 
         trail.lacks_earlier_id &= strcmp(hop.id, envelope->earlier_id) != 0;
 
         if (hop.kind == HOP_INTERNAL || (hop.kind == HOP_USER && hop.user == own->mail_owner)) {
-            /* Postfix has queued the message anew: for an alias, a notice or `postsuper -r`. */
+            /* Postfix has queued the message again: for an alias, a notice or `postsuper -r`. */
             expects_filter = has_filter;
         } else if ((hop.kind == HOP_USER && lists_number(own->trust, "uid:", hop.user)) ||
                    (is_client && lists_address(own->trust, hop.address)) ||
                    (is_loopback && may_be_filter)) {
-            /* A hop of the operator, so the next header is believed, too. */
+            /* A listed user, a listed client or the content filter has submitted the message. That
+             * is an own hop, so the next header is believed, too. */
             trail.has_passed_filter |= hop.kind == HOP_USER || (is_loopback && expects_filter);
             expects_filter = false;
             trail.has_passed_hop = true;
@@ -484,24 +522,26 @@ static struct trail follow_own_hops(struct reader *in, const struct own_hops *ow
             break;
         }
 
-        follows_internal = hop.kind == HOP_INTERNAL;
+        last_hop_was_internal = hop.kind == HOP_INTERNAL;
         if (is_client && !is_loopback) {
             memcpy(trail.address, hop.address, sizeof trail.address);
         }
     }
 
     trail.is_notice =
-        trail.entry.kind == HOP_NONE && (follows_internal || envelope->from[0] == '\0');
+        trail.entry.kind == HOP_NONE && (last_hop_was_internal || envelope->from[0] == '\0');
     return trail;
 }
 
-/* Without a hop, the envelope has all that is known of a client. */
-static bool needs_header(const struct trail *trail, const struct envelope *envelope) {
+/* Must the login or user be taken from a Received header? If a client has submitted the message
+ * directly, the envelope has all that is known of that client. */
+static bool sender_is_in_header(const struct trail *trail, const struct envelope *envelope) {
     return trail->has_passed_hop || !envelope->has_client;
 }
 
+/* Return why the login or local user of the message cannot be read, or LOSS_NONE. */
 static enum loss find_loss(const struct trail *trail, const struct envelope *envelope) {
-    if (!needs_header(trail, envelope)) {
+    if (!sender_is_in_header(trail, envelope)) {
         const bool has_used_xforward = trail->top.kind == HOP_CLIENT && trail->lacks_earlier_id;
         return has_used_xforward ? LOSS_UNTRUSTED : LOSS_NONE;
     }
@@ -525,15 +565,16 @@ static enum loss find_loss(const struct trail *trail, const struct envelope *env
  * one that the author has written? */
 static bool entry_can_be_forged(const struct trail *trail, const struct envelope *envelope,
                                 const struct header_rule *rule) {
+    /* The author cannot know the earlier queue ID, so an entry with that ID is genuine. */
     const bool is_proven =
         envelope->earlier_id[0] != '\0' && strcmp(trail->entry.id, envelope->earlier_id) == 0;
     if (!trail->has_passed_filter || trail->is_notice || is_proven) {
         return false;
     }
 
-    const bool is_earlier = rule->since == 0 || envelope->arrived_at < rule->since;
-    const bool is_later = rule->until != 0 && envelope->arrived_at > rule->until;
-    return !is_earlier && !is_later;
+    const bool is_before_rule = rule->since == 0 || envelope->arrived_at < rule->since;
+    const bool is_after_rule = rule->until != 0 && envelope->arrived_at > rule->until;
+    return !is_before_rule && !is_after_rule;
 }
 
 struct postfix_sender postfix_find_sender(int queue_file, const char *path,
@@ -541,7 +582,7 @@ struct postfix_sender postfix_find_sender(int queue_file, const char *path,
     const char *slash = strrchr(path, '/');
     struct postfix_sender sender = {.loss = LOSS_NONE};
     struct reader in = {.fd = queue_file};
-    struct envelope envelope = {.queue_id = slash != NULL ? slash + 1 : path, .port = -1};
+    struct envelope envelope = {.queue_id = slash != NULL ? slash + 1 : path, .port = UNKNOWN_PORT};
 
     read_envelope(&in, &envelope);
     if (envelope.login[0] != '\0' || !envelope.has_from) {
@@ -556,13 +597,14 @@ struct postfix_sender postfix_find_sender(int queue_file, const char *path,
     }
     memcpy(sender.address, trail.address, sizeof sender.address);
 
-    const bool is_believed = needs_header(&trail, &envelope) && sender.loss == LOSS_NONE;
+    const bool is_believed = sender_is_in_header(&trail, &envelope) && sender.loss == LOSS_NONE;
     if (is_believed && trail.entry.kind == HOP_USER) {
         (void)snprintf(sender.name, sizeof sender.name, "uid:%ld", trail.entry.user);
         memcpy(sender.host, trail.entry.host, sizeof sender.host);
     } else if (is_believed && trail.entry.kind == HOP_LOGIN) {
         memcpy(sender.name, trail.entry.login, sizeof sender.name);
     } else {
+        /* If the message has come through another host of the operator, SRS0 counts as ours. */
         const bool has_own_srs = lists_number(own->trust, "srs:", 1) || trail.address[0] != '\0';
         name_envelope_sender(envelope.from, has_own_srs, sender.name);
     }
