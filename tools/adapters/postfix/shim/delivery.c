@@ -1,21 +1,20 @@
 /* SPDX-License-Identifier: MIT */
-/*
- * Track one delivery of smtp(8), which lasts from the open() of its queue file to the close(), and
- * ask the watcher for permission at each step.
+/* Track one delivery of smtp(8), from the open() of its queue file to the close(), and ask the
+ * watcher for permission at each step. protocol.h lists the requests, such as "turn" and "connect".
  *
- * When a connection fails, Postfix tries the backup MX hosts, the fallback relay, and the same host
- * without TLS. A limit must cause none of that. So after a refusal, each further connection of the
- * delivery is refused with the same reason, whatever becomes of the watcher.
+ * A delivery asks for its *turn*, a place in the line for a slot, as soon as it knows an address of
+ * its next hop. It waits for the answer only when it needs a connection, so that its other lookups
+ * take none of a slot's time.
  *
- * Postfix then bounces the message if the last host on its list is unfit for it, for example for
- * lack of SMTPUTF8, or if a status filter makes the refusal permanent. But if it cannot reach its
- * bounce service, it defers the message instead. So that connection fails, too.
+ * A refusal by a limit must only defer the message. Postfix would react in three further ways:
  *
- * A few failures make Postfix suspend the destination for all senders. So where limits depend on
- * senders, the report of a refusal to the queue manager omits the status.
- *
- * A delivery asks for its turn when it knows an address of its next hop, but waits for the answer
- * only when it needs a connection. So its other lookups take none of a slot's time. */
+ * - It tries the backup MX hosts, the fallback relay, and the same host without TLS. So the
+ *   delivery's further connections are refused with the same reason, even if the watcher ends.
+ * - It bounces the message if the last host on its list is unfit for it, for example for lack of
+ *   SMTPUTF8, or if a status filter makes the refusal permanent. But it defers the message if it
+ *   cannot reach its bounce service, so the connection to that service fails, too.
+ * - After a few failures, it suspends the destination for all senders. So where limits depend on
+ *   senders, the report of a refusal to the queue manager omits the status. */
 #include <fcntl.h>
 #include <limits.h>
 #include <poll.h>
@@ -34,11 +33,13 @@
 #include "tools/adapters/postfix/shim/queue_manager.h"
 #include "tools/adapters/postfix/shim/shim.h"
 
+/* Paths are relative to Postfix's queue directory. */
 #define ACTIVE "active/"
 #define INCOMING "incoming/"
 #define SERVICES "private/"
 #define BOUNCE_SERVICE SERVICES "bounce"
-#define LEFT_QUEUE "the message has left the active queue"
+
+#define LEFT_QUEUE_REASON "the message has left the active queue"
 
 /* After a wait of LONG_WAIT_MS, a delivery ends with a pause: see
  * delivery_pause_for_next_delivery(). */
@@ -48,29 +49,35 @@ char shim_service[SLOTSHARE_BINDING_MAX + 1];
 
 static struct delivery {
     int fd;                  /* the descriptor of the queue file; -1: none */
-    char file[NAME_MAX + 1]; /* its path below ACTIVE */
-    unsigned recipients;     /* see delivery_uncounted_recipients() */
+    char file[NAME_MAX + 1]; /* the path of the queue file below ACTIVE */
+    unsigned recipients;     /* their number, until a session has counted them; 0: unknown */
     struct postfix_sender sender;
-    char next_hop[NAME_BYTES]; /* the name in its first DNS query */
+    char next_hop[NAME_BYTES]; /* the name in the first DNS query */
     bool is_by_sender;         /* the limits in force depend on senders */
     enum outcome outcome;      /* the result, as smtp(8) has reported it to the queue manager */
-    bool has_begun;            /* the watcher has been told of it */
+
+    /* The progress with the watcher. */
+    bool is_announced; /* the request "job" has been sent, and "done" has not */
     bool has_requested_turn;
-    bool has_waited_long; /* it has waited long for its turn */
-    bool is_refused;      /* it gets no further connection */
-    bool was_rejected;    /* its last session was rejected, before any receiver had put it off */
-    bool was_put_off;     /* a receiver has deferred it */
-    bool has_had_transaction;
-    bool is_restricted; /* it may connect only for the domain and the preference of `names` */
-    struct names names; /* the names of its last connection, or of its turn */
+    bool has_waited_long; /* the wait for the turn has taken at least LONG_WAIT_MS */
+    bool is_refused;      /* the delivery gets no further connection */
+
+    /* The progress with receivers. */
+    bool was_rejected;        /* the last session got a 5xx for the mail, and no 4xx came before */
+    bool was_deferred;        /* a receiver has answered the mail with a 4xx */
+    bool has_had_transaction; /* a session has come as far as MAIL FROM */
+
+    /* After VERDICT_EQUAL_HOST, hosts must have the domain and the preference of `names`. */
+    bool is_restricted;
+    struct names names; /* the names of the last connection */
 } delivery = {.fd = -1};
 
 static struct queue_manager queue_manager;
 static char unanswered_turn[PACKET_BYTES]; /* the request "turn", until it is answered; else "" */
-static char last_reason[2 * REASON_BYTES];
+static char deferral_reason[2 * REASON_BYTES];
 
 char *delivery_refusal_reason(void) {
-    return last_reason;
+    return deferral_reason;
 }
 
 bool delivery_was_refused_by_limit(void) {
@@ -87,9 +94,9 @@ static bool is_bounce_service(const struct sockaddr *to, socklen_t length) {
     return strncmp(address->sun_path, BOUNCE_SERVICE, length - path_offset) == 0;
 }
 
-/* A host that the delivery was sent on to may reject the message itself, as it could without us.
- * After any other failure there, Postfix would have tried the host that was full. A 5xx after a 4xx
- * is no rejection, because it can be the "no valid recipients" that answers a pipelined DATA. */
+/* A restricted delivery has gone on to an equal MX host, because the first one was full. If the
+ * second host rejects the message, it may bounce, as it could without slotshare. After any other
+ * failure there, Postfix would have tried the host that was full, so the limit is to blame. */
 bool delivery_must_not_bounce(const struct sockaddr *to, socklen_t length) {
     const bool limit_is_to_blame =
         delivery.is_refused || (delivery.is_restricted && !delivery.was_rejected);
@@ -125,7 +132,7 @@ static long long queue_file_due_time(void) {
     return file.st_mtime > 0 ? file.st_mtime : 0;
 }
 
-/* @return "-": unknown */
+/* Return the queue ID, or "-" if there is no queue file. */
 static const char *queue_id(void) {
     const char *slash = strrchr(delivery.file, '/'); /* the queue can be hashed */
     if (delivery.fd < 0) {
@@ -134,16 +141,18 @@ static const char *queue_id(void) {
     return slash != NULL ? slash + 1 : delivery.file;
 }
 
+/* Send the request "job", with which a delivery begins. @return false: the watcher has ended */
 static bool announce_delivery_to_watcher(void) {
     const char *id = queue_id();
     const char *loss = loss_name(delivery.sender.loss);
 
-    return watcher_send_request(-1, "job %d %s %s %lld %u %lld %s%s%s", PROTOCOL_VERSION,
+    return watcher_send_request(NO_ATTACHMENT, "job %d %s %s %lld %u %lld %s%s%s", PROTOCOL_VERSION,
                                 shim_service, id, queue_file_creation_time(), delivery.recipients,
                                 queue_file_due_time(), delivery.sender.name,
                                 loss[0] != '\0' ? " " : "", loss);
 }
 
+/* Is the delivery's open file still in this queue, which is ACTIVE or INCOMING? */
 static bool is_in_queue(const char *queue, const struct stat *file) {
     char path[sizeof INCOMING + sizeof delivery.file];
     struct stat named;
@@ -165,17 +174,19 @@ static bool has_left_queue(void) {
 
 /* ---- asking ---- */
 
-/* Write the reason that Postfix logs and stores, in the format of protocol.h. */
+/* Write the reason that Postfix logs and stores, in the format of protocol.h.
+ * @param retry_early  the watcher may retry the message before Postfix would */
 static void set_deferral_reason(const char *reason, bool retry_early) {
     const char *sender = delivery.is_by_sender ? delivery.sender.name : "";
     const char *sender_field = sender[0] != '\0' ? SENDER_FIELD : "";
     const char *retry_field = retry_early ? "" : NO_RETRY;
 
-    (void)snprintf(last_reason, sizeof last_reason, DEFERRAL_MARK "%s <%s %s %s%s%s%s>", reason,
-                   shim_service, delivery.names.domain, delivery.names.host, sender_field, sender,
-                   retry_field);
+    (void)snprintf(deferral_reason, sizeof deferral_reason, DEFERRAL_MARK "%s <%s %s %s%s%s%s>",
+                   reason, shim_service, delivery.names.domain, delivery.names.host, sender_field,
+                   sender, retry_field);
 }
 
+/* Refuse this connection, and all further ones of the delivery. @return VERDICT_DEFER */
 static enum verdict refuse_delivery(const char *reason, bool retry_early) {
     set_deferral_reason(reason, retry_early);
 
@@ -184,17 +195,19 @@ static enum verdict refuse_delivery(const char *reason, bool retry_early) {
     return VERDICT_DEFER;
 }
 
-static bool send_request(const char *request) {
-    if (!delivery.has_begun || delivery.fd < 0) {
-        delivery.has_begun = true;
+/* Send a request, after the request "job" if the watcher does not know the delivery yet. Without a
+ * queue file, each request counts as a new delivery. @return false: the watcher has ended */
+static bool announce_and_send_request(const char *request) {
+    if (!delivery.is_announced || delivery.fd < 0) {
+        delivery.is_announced = true;
         (void)announce_delivery_to_watcher();
     }
-    return watcher_send_request(-1, "%s", request);
+    return watcher_send_request(NO_ATTACHMENT, "%s", request);
 }
 
-/* Return the answer that follows, if this one is only a note. */
-static enum verdict await_verdict_after_sender_note(enum verdict verdict,
-                                                    char reason[REASON_BYTES]) {
+/* The watcher can send VERDICT_BY_SENDER before its real answer. In that case, record the note, and
+ * wait for that answer. Return any other verdict unchanged. */
+static enum verdict consume_sender_note(enum verdict verdict, char reason[REASON_BYTES]) {
     if (verdict != VERDICT_BY_SENDER) {
         return verdict;
     }
@@ -203,14 +216,18 @@ static enum verdict await_verdict_after_sender_note(enum verdict verdict,
     return watcher_await_answer(reason);
 }
 
-/* If the watcher ends meanwhile, the next one gets the request. */
+/* Wait for the answer to a request that has been sent. If the watcher ends meanwhile, send the
+ * request again to the next watcher. @return VERDICT_NONE: no watcher answers */
 static enum verdict await_answer_with_retry(const char *request, char reason[REASON_BYTES]) {
     enum { TRIES = 3 };
-    enum verdict verdict = await_verdict_after_sender_note(watcher_await_answer(reason), reason);
+    enum verdict verdict = consume_sender_note(watcher_await_answer(reason), reason);
 
-    for (int i = 0; verdict == VERDICT_NONE && i < TRIES && watcher_reconnect(); i++) {
+    for (int tries = 0; verdict == VERDICT_NONE && tries < TRIES; tries++) {
+        if (!watcher_reconnect()) {
+            break;
+        }
         (void)announce_delivery_to_watcher();
-        verdict = await_verdict_after_sender_note(watcher_ask(request, reason), reason);
+        verdict = consume_sender_note(watcher_ask(request, reason), reason);
     }
 
     /* After `slotshare postfix off`, no watcher is expected, and mail leaves without limits. */
@@ -220,7 +237,8 @@ static enum verdict await_answer_with_retry(const char *request, char reason[REA
     return verdict;
 }
 
-/* The answer to "turn" is always to go on, because only connect() can be refused. */
+/* Wait for the answer to "turn", if one is outstanding. The answer is always to go on, because only
+ * connect() can be refused. */
 static void await_delivery_turn(void) {
     char reason[REASON_BYTES];
     if (unanswered_turn[0] == '\0') {
@@ -234,11 +252,12 @@ static void await_delivery_turn(void) {
 }
 
 static enum verdict ask_watcher_with_retry(const char *request, char reason[REASON_BYTES]) {
-    (void)send_request(request);
+    (void)announce_and_send_request(request);
     return await_answer_with_retry(request, reason);
 }
 
-/* Apply an answer. @return one of the verdicts to go on, or VERDICT_DEFER */
+/* Record the watcher's answer in the delivery, with the reason if it is a refusal.
+ * @return VERDICT_DEFER for each kind of refusal; otherwise `verdict` */
 static enum verdict apply_watcher_verdict(enum verdict verdict, const char *reason) {
     switch (verdict) {
     case VERDICT_UNCOUNTED:
@@ -247,21 +266,23 @@ static enum verdict apply_watcher_verdict(enum verdict verdict, const char *reas
     case VERDICT_GO_RATED:
     case VERDICT_GO_TO_CONTENT:
         if (has_left_queue()) {
-            return refuse_delivery(LEFT_QUEUE, true);
+            return refuse_delivery(LEFT_QUEUE_REASON, /* retry_early = */ true);
         }
         return verdict;
     case VERDICT_EQUAL_HOST:
         delivery.is_restricted |= delivery.fd >= 0;
-        set_deferral_reason(reason, true);
+        set_deferral_reason(reason, /* retry_early = */ true);
         return VERDICT_DEFER;
-    case VERDICT_NOT_THIS: /* this is no limit, so an early retry would ask a receiver too soon */
-        set_deferral_reason(reason, !delivery.has_had_transaction);
+    case VERDICT_NOT_THIS:
+        /* No limit has caused this refusal. So if the delivery has had a transaction, an early
+         * retry would ask a receiver again too soon. */
+        set_deferral_reason(reason, /* retry_early = */ !delivery.has_had_transaction);
         return VERDICT_DEFER;
     case VERDICT_NONE:
         return refuse_delivery("slotshare-watcher does not answer: run 'slotshare postfix check'",
-                               true);
-    default:
-        return refuse_delivery(reason, verdict != VERDICT_NEVER);
+                               /* retry_early = */ true);
+    default: /* VERDICT_DEFER or VERDICT_NEVER */
+        return refuse_delivery(reason, /* retry_early = */ verdict != VERDICT_NEVER);
     }
 }
 
@@ -281,18 +302,19 @@ void delivery_on_file_open(int fd, const char *path) {
     }
     delivery.sender = postfix_find_sender(fd, path, &hops);
 
+    /* The request is used up, but the report will go to the same descriptor. */
     queue_manager = (struct queue_manager){.fd = queue_manager.fd};
     (void)snprintf(delivery.file, sizeof delivery.file, "%s", path + strlen(ACTIVE));
     next_hop_reset();
 }
 
-static void tell_watcher_of_end(void) {
+static void report_end_to_watcher(void) {
     await_delivery_turn();
-    if (delivery.has_begun) {
+    if (delivery.is_announced) {
         const enum outcome outcome = delivery.is_refused ? OUTCOME_REFUSED : delivery.outcome;
-        (void)watcher_send_request(-1, "done %s", outcome_name(outcome));
+        (void)watcher_send_request(NO_ATTACHMENT, "done %s", outcome_name(outcome));
     }
-    delivery.has_begun = false;
+    delivery.is_announced = false;
 }
 
 void delivery_on_lookup(const char *name) {
@@ -302,24 +324,24 @@ void delivery_on_lookup(const char *name) {
 }
 
 /* Report a delivery that has failed before it had anything to ask the watcher. */
-static void tell_watcher_of_failed_lookup(void) {
+static void report_failed_lookup_to_watcher(void) {
     if (delivery.next_hop[0] == '\0') {
         return;
     }
 
-    bool is_announced = announce_delivery_to_watcher();
-    if (!is_announced && watcher_reconnect()) {
-        is_announced = announce_delivery_to_watcher();
+    bool is_sent = announce_delivery_to_watcher();
+    if (!is_sent && watcher_reconnect()) {
+        is_sent = announce_delivery_to_watcher();
     }
-    if (is_announced) {
-        (void)watcher_send_request(-1, "done %s %s", outcome_name(OUTCOME_FAILED),
+    if (is_sent) {
+        (void)watcher_send_request(NO_ATTACHMENT, "done %s %s", outcome_name(OUTCOME_FAILED),
                                    delivery.next_hop);
     }
 }
 
 void delivery_on_file_close(int fd) {
     if (fd == delivery.fd) {
-        tell_watcher_of_end();
+        report_end_to_watcher();
         delivery = (struct delivery){.fd = -1};
     }
 }
@@ -331,13 +353,13 @@ void delivery_request_turn(const char *domain, const char *hosts) {
 
     delivery.has_requested_turn = true;
     (void)snprintf(unanswered_turn, sizeof unanswered_turn, "turn %s%s", domain, hosts);
-    if (send_request(unanswered_turn)) {
+    if (announce_and_send_request(unanswered_turn)) {
         return;
     }
 
     /* The watcher has ended, or this is the first request of the process. */
     if (watcher_reconnect() && announce_delivery_to_watcher()) {
-        (void)send_request(unanswered_turn);
+        (void)announce_and_send_request(unanswered_turn);
     }
 }
 
@@ -351,10 +373,10 @@ void delivery_after_read(int fd, const char *data, size_t size) {
 static void note_report_to_queue_manager(int fd, const char *data, size_t size) {
     delivery.outcome = queue_manager_on_write(&queue_manager, fd, data, size);
 
-    if (delivery.outcome == OUTCOME_FAILED && !delivery.has_begun) {
-        tell_watcher_of_failed_lookup();
+    if (delivery.outcome == OUTCOME_FAILED && !delivery.is_announced) {
+        report_failed_lookup_to_watcher();
     } else if (delivery.outcome != OUTCOME_UNKNOWN) {
-        tell_watcher_of_end(); /* smtp(8) now waits for the queue manager, which can hang */
+        report_end_to_watcher(); /* smtp(8) now waits for the queue manager, which can hang */
     }
 }
 
@@ -368,7 +390,8 @@ void delivery_before_write(int fd, const char *data, size_t size) {
         return;
     }
 
-    /* The connection cache is one of the services of master.cf, under any name. */
+    /* A lookup in the connection cache must wait for the turn. The cache is one of the services of
+     * master.cf, under any name, so each write to a service waits. */
     if (getpeername(fd, (struct sockaddr *)&peer, &(socklen_t){sizeof peer}) == 0 &&
         peer.sun_family == AF_UNIX && strncmp(peer.sun_path, SERVICES, strlen(SERVICES)) == 0) {
         await_delivery_turn();
@@ -382,7 +405,7 @@ ssize_t delivery_write_refusal_to_qmgr(int fd, const char *data, size_t size) {
     return queue_manager_write_without_status(&queue_manager, fd, data, size);
 }
 
-/* Could Postfix as well have chosen this host as that of the last connection? */
+/* Is this an MX host of the same domain and preference as the host of the last connection? */
 static bool is_equal_host(const struct names *names) {
     return names->preference == delivery.names.preference &&
            strcasecmp(names->domain, delivery.names.domain) == 0;
@@ -409,7 +432,7 @@ enum verdict delivery_ask_to_connect(int fd, const struct sockaddr *to) {
 
     delivery.names = names;
     if (has_left_queue()) { /* while it waited for its turn */
-        return refuse_delivery(LEFT_QUEUE, true);
+        return refuse_delivery(LEFT_QUEUE_REASON, /* retry_early = */ true);
     }
 
     ip_format_address(to->sa_family, ip_bytes(to), address);
@@ -450,11 +473,12 @@ enum verdict delivery_ask_to_reuse_connection(int fd) {
                    is_tcp ? ip_port(peer) : 0U);
 
     const enum verdict verdict = ask_watcher_with_retry(request, reason);
-    if (verdict == VERDICT_NONE) {
+    if (verdict == VERDICT_NONE) { /* refuse only the cached connection, so that Postfix connects */
         return apply_watcher_verdict(VERDICT_NOT_THIS, reason);
     }
     if (verdict == VERDICT_GO || verdict == VERDICT_GO_RATED) {
-        /* The names are for the route tag of a later refusal. */
+        /* This answer carries "DOMAIN HOST", which the reason of a later refusal must name. */
+        _Static_assert(NAME_BYTES > 255, "the format below reads up to 255 bytes");
         if (sscanf(reason, "%255s %255s", delivery.names.domain, delivery.names.host) != 2) {
             return VERDICT_DEFER;
         }
@@ -467,15 +491,14 @@ unsigned delivery_uncounted_recipients(void) {
 }
 
 enum verdict delivery_ask_to_send(unsigned recipients, enum stage stage, bool is_rated) {
-    char request[sizeof "send 4294967295 accepted"];
+    char request[sizeof "send 4294967295 accepted"]; /* the longest one */
     char reason[REASON_BYTES];
 
     delivery.has_had_transaction = delivery.fd >= 0;
     delivery.recipients = 0; /* a further session has only those that are left */
     (void)snprintf(request, sizeof request, "send %u %s", recipients, stage_name(stage));
 
-    const enum verdict verdict =
-        await_verdict_after_sender_note(watcher_ask(request, reason), reason);
+    const enum verdict verdict = consume_sender_note(watcher_ask(request, reason), reason);
     if (verdict == VERDICT_NONE && !is_rated) {
         return VERDICT_GO;
     }
@@ -495,8 +518,10 @@ void delivery_pause_for_next_delivery(void) {
 
 void delivery_report_smtp_reply(const char *reply, bool is_for_mail) {
     if (is_for_mail) {
-        delivery.was_put_off |= reply[0] == '4' && delivery.fd >= 0;
-        delivery.was_rejected |= reply[0] == '5' && !delivery.was_put_off;
+        delivery.was_deferred |= reply[0] == '4' && delivery.fd >= 0;
+
+        /* A 5xx after a 4xx can be the "no valid recipients" that answers a pipelined DATA. */
+        delivery.was_rejected |= reply[0] == '5' && !delivery.was_deferred;
     }
-    (void)watcher_send_request(-1, "reply %s", reply);
+    (void)watcher_send_request(NO_ATTACHMENT, "reply %s", reply);
 }

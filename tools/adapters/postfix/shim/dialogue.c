@@ -1,32 +1,41 @@
 /* SPDX-License-Identifier: MIT */
-/* Follow the commands and replies of an SMTP session byte by byte, as dialogue.h describes. */
+/* Follow the commands and replies of an SMTP session byte by byte, because the shim sees them only
+ * as the data of read() and write(), which can be cut anywhere.
+ *
+ * Of each line that the client writes, only the beginning is kept, which is enough to recognise the
+ * command. Replies come in the order of their commands, even with PIPELINING. So counting both
+ * shows which reply answers a RCPT, and which one answers the content of the message. */
 #include "tools/adapters/postfix/shim/dialogue.h"
 
 #include <string.h>
 
-/* Has the last byte completed this beginning of a line? So each line matches only once. */
-static bool line_starts_with(const struct dialogue *dialogue, const char *text) {
+enum { CODE_DIGITS = 3 }; /* of a reply, as in "250" */
+
+/* Is this exactly what the client has written of its current line? The next byte makes that false
+ * again, so each command matches only once. */
+static bool line_so_far_is(const struct dialogue *dialogue, const char *text) {
     return dialogue->command_length == strlen(text) &&
            memcmp(dialogue->command, text, strlen(text)) == 0;
 }
 
+/* Update the state after one more byte of the current line. */
 static void track_smtp_command(struct dialogue *dialogue) {
     if (dialogue->in_data) {
-        dialogue->in_data = !line_starts_with(dialogue, ".\r\n");
-    } else if (line_starts_with(dialogue, "MAIL FROM:")) {
+        dialogue->in_data = !line_so_far_is(dialogue, ".\r\n");
+    } else if (line_so_far_is(dialogue, "MAIL FROM:")) {
         dialogue->has_mail = true;
-    } else if (line_starts_with(dialogue, "RCPT TO:")) {
+    } else if (line_so_far_is(dialogue, "RCPT TO:")) {
         const bool is_first = dialogue->recipients == 0;
         dialogue->recipients++;
         if (is_first) {
             dialogue->first_recipient = dialogue->commands;
         }
-    } else if (line_starts_with(dialogue, "QUIT\r\n")) {
+    } else if (line_so_far_is(dialogue, "QUIT\r\n")) {
         dialogue->has_quit = true;
-    } else if (line_starts_with(dialogue, "EHLO ") || line_starts_with(dialogue, "HELO ") ||
-               line_starts_with(dialogue, "RSET\r\n")) {
+    } else if (line_so_far_is(dialogue, "EHLO ") || line_so_far_is(dialogue, "HELO ") ||
+               line_so_far_is(dialogue, "RSET\r\n")) {
         dialogue->may_begin_mail = true;
-    } else if (line_starts_with(dialogue, "STARTTLS\r\n")) {
+    } else if (line_so_far_is(dialogue, "STARTTLS\r\n")) {
         dialogue->may_begin_mail = false;
     }
 }
@@ -67,17 +76,18 @@ static bool next_reply_is_for_recipient(const struct dialogue *dialogue) {
            answered - dialogue->first_recipient < dialogue->recipients;
 }
 
+/* Handle a complete reply. Call `report` for a refusal, or the acceptance of the message. */
 static void track_smtp_reply(struct dialogue *dialogue, void (*report)(const char *reply)) {
-    const char class = dialogue->code[0];
+    const char reply_class = dialogue->code[0];
     dialogue->reply[dialogue->reply_length] = '\0';
     dialogue->reply_length = 0;
 
-    if (class == '4' || class == '5') {
+    if (reply_class == '4' || reply_class == '5') {
         if (next_reply_is_for_recipient(dialogue)) {
             dialogue->refused++;
         }
         report(dialogue->reply);
-    } else if (class == '2' && dialogue->awaits_acceptance &&
+    } else if (reply_class == '2' && dialogue->awaits_acceptance &&
                dialogue_accepted_recipients(dialogue) > 0) {
         report("250");
     }
@@ -87,7 +97,8 @@ static void track_smtp_reply(struct dialogue *dialogue, void (*report)(const cha
     }
 
     /* Postfix takes any 3xx as the request for the content. Those of AUTH come before MAIL. */
-    dialogue->awaits_acceptance = class == '3' && dialogue->has_mail && dialogue->unanswered == 0;
+    dialogue->awaits_acceptance =
+        reply_class == '3' && dialogue->has_mail && dialogue->unanswered == 0;
     dialogue->in_data |= dialogue->awaits_acceptance;
 }
 
@@ -105,7 +116,7 @@ void dialogue_on_read(struct dialogue *dialogue, const char *data, size_t size,
         }
 
         /* A '-' after the code means that the reply has further lines. */
-        if (dialogue->code_length == sizeof dialogue->code && dialogue->code[3] != '-') {
+        if (dialogue->code_length == sizeof dialogue->code && dialogue->code[CODE_DIGITS] != '-') {
             track_smtp_reply(dialogue, report);
         }
         dialogue->code_length = 0;

@@ -13,11 +13,14 @@
 
 /** Initially zero. */
 struct dialogue {
-    bool has_mail, has_quit, in_data;
+    bool has_mail; /**< the client has sent MAIL FROM */
+    bool has_quit; /**< the client has sent QUIT */
+    bool in_data;  /**< the client is sending the content of a message */
     /** MAIL can follow: after EHLO, HELO or RSET, unless STARTTLS has come since. */
     bool may_begin_mail;
-    bool awaits_acceptance; /**< the next reply answers the content */
-    unsigned recipients, refused;
+    bool awaits_acceptance;            /**< the next reply answers the content */
+    unsigned recipients;               /**< the number of RCPT commands */
+    unsigned refused;                  /**< how many of those have got a 4xx or 5xx reply */
     unsigned commands;                 /**< the number of complete commands */
     unsigned first_recipient;          /**< the number of commands before the first RCPT */
     unsigned unanswered;               /**< the number of commands that have no reply yet */

@@ -1,6 +1,13 @@
 /* SPDX-License-Identifier: MIT */
-/* The functions of libc and OpenSSL that the shim replaces. Unless it reports a refusal, each
- * calls the real function, and keeps the errno of that. */
+/* The functions of libc and OpenSSL that the shim replaces, through LD_PRELOAD. They are the only
+ * way in which the shim sees what smtp(8) does:
+ *
+ * - open() and close() of a queue file show where a delivery begins and ends (delivery.c).
+ * - DNS lookups show the names of the next hop (next_hop.c).
+ * - connect(), reads and writes show the SMTP session (session.c).
+ *
+ * Unless it reports a refusal, each function calls the real one, which is NEXT(name), and leaves
+ * errno as that call has set it. In other programs than smtp(8), the shim is not active. */
 #undef _FORTIFY_SOURCE   /* it defines open() and read() inline */
 #undef _FILE_OFFSET_BITS /* it renames open(), but both names are replaced */
 #undef _TIME_BITS
@@ -26,6 +33,7 @@ __attribute__((constructor)) static void init_shim(int argc, char **argv) {
         return;
     }
 
+    /* The search goes backwards, so the first "-n" wins. */
     const char *service = "smtp";
     for (int i = argc - 2; i > 0; i--) {
         if (strcmp(argv[i], "-n") == 0) {
@@ -37,6 +45,7 @@ __attribute__((constructor)) static void init_shim(int argc, char **argv) {
 
 /* ---- the queue file ---- */
 
+/* Show the result of open() to the delivery. @return fd */
 static int after_open(int fd, const char *path) {
     if (fd >= 0 && shim_is_active()) {
         delivery_on_file_open(fd, path);
@@ -44,6 +53,7 @@ static int after_open(int fd, const char *path) {
     return fd;
 }
 
+/* Define a replacement of open(). Its third argument exists only if a file can be created. */
 #define OPEN_CALL(name)                                                                            \
     EXPORT int name(const char *path, int flags, ...) {                                            \
         va_list arguments;                                                                         \
@@ -61,32 +71,35 @@ EXPORT int close(int fd) {
         return NEXT(close)(fd);
     }
 
-    int error = errno;
-    const bool passes_on = session_before_close(fd);
+    int saved_errno = errno;
+    const bool frees_slot_or_session = session_before_close(fd);
     delivery_on_file_close(fd);
-    errno = error;
+    errno = saved_errno;
 
     const int result = NEXT(close)(fd);
-    error = errno;
+    saved_errno = errno;
 
-    if (passes_on) {
+    if (frees_slot_or_session) {
         delivery_pause_for_next_delivery();
     }
-    errno = error;
+    errno = saved_errno;
     return result;
 }
 
 /* ---- lookups. A delivery asks for its turn in the first one that finds an address ---- */
 
-/* size: of the buffer; length: the result of the lookup. @return length */
+/* Learn from the result of a DNS lookup, and ask for the delivery's turn if it has an address.
+ * @param size    the size of the buffer `answer`
+ * @param length  the result of the lookup; more than `size` if the answer was cut
+ * @return length */
 static int learn_dns_answer(const unsigned char *answer, int size, int length) {
     if (shim_is_active() && length > 0 && length <= size) {
-        const int error = errno;
+        const int saved_errno = errno;
         struct turn turn;
         if (next_hop_learn_dns_answer(answer, length, &turn)) {
             delivery_request_turn(turn.names.domain, turn.hosts);
         }
-        errno = error;
+        errno = saved_errno;
     }
     return length;
 }
@@ -94,14 +107,15 @@ static int learn_dns_answer(const unsigned char *answer, int size, int length) {
 /* After a refusal, Postfix goes on to the other next hops of the message. If the last of them has
  * no address, Postfix would remember the recipient of an address probe as undeliverable, which
  * takes no bounce service. So the error becomes a temporary one. */
-static void make_dns_error_temporary(int length, int type, int *error) {
+static void make_dns_error_temporary(int length, int type, int *resolver_error) {
     const bool is_for_address = type == ns_t_a || type == ns_t_aaaa;
     if (length < 0 && is_for_address && delivery_was_refused_by_limit()) {
-        *error = TRY_AGAIN;
+        *resolver_error = TRY_AGAIN;
         h_errno = TRY_AGAIN;
     }
 }
 
+/* Before glibc 2.34, <resolv.h> renames these functions to __res_*. OLD_NAME() exports those. */
 #undef res_nsearch
 #undef res_nsend
 #undef res_search
@@ -120,9 +134,9 @@ EXPORT int res_search(const char *name, int class, int type, unsigned char *answ
     return learn_dns_answer(answer, size, length);
 }
 
-EXPORT int res_nsend(res_state state, const unsigned char *query, int bytes, unsigned char *answer,
-                     int size) {
-    return learn_dns_answer(answer, size, NEXT(res_nsend)(state, query, bytes, answer, size));
+EXPORT int res_nsend(res_state state, const unsigned char *query, int query_size,
+                     unsigned char *answer, int size) {
+    return learn_dns_answer(answer, size, NEXT(res_nsend)(state, query, query_size, answer, size));
 }
 
 OLD_NAME(res_nsearch)
@@ -133,12 +147,12 @@ EXPORT int getaddrinfo(const char *node, const char *service, const struct addri
                        struct addrinfo **out) {
     const int result = NEXT(getaddrinfo)(node, service, hints, out);
     if (shim_is_active() && result == 0 && node != NULL) {
-        const int error = errno;
+        const int saved_errno = errno;
         struct turn turn;
         if (next_hop_learn_addresses(node, *out, &turn)) {
             delivery_request_turn(turn.names.domain, turn.hosts);
         }
-        errno = error;
+        errno = saved_errno;
     }
 
     if (result != 0 && delivery_was_refused_by_limit()) {
@@ -190,19 +204,22 @@ EXPORT char *strerror(int error) {
 
 /* ---- the dialogue ---- */
 
-static bool write_is_allowed(int fd, enum layer layer, const void *data, size_t size) {
-    const int error = errno;
+/* Show a write to the session before it happens, which can wait for the watcher. A negative `fd`
+ * stands for a connection that is not followed.
+ * @return false: the write must fail, and errno is EPIPE */
+static bool ask_to_write(int fd, enum layer layer, const void *data, size_t size) {
+    const int saved_errno = errno;
     const bool is_allowed = fd < 0 || session_may_write(fd, layer, data, size);
-    errno = is_allowed ? error : EPIPE;
+    errno = is_allowed ? saved_errno : EPIPE;
     return is_allowed;
 }
 
 static void after_read(int fd, enum layer layer, const void *data, ssize_t size) {
-    const int error = errno;
+    const int saved_errno = errno;
     if (fd >= 0) {
         session_after_read(fd, layer, data, size);
     }
-    errno = error;
+    errno = saved_errno;
 }
 
 EXPORT ssize_t write(int fd, const void *data, size_t size) {
@@ -211,10 +228,10 @@ EXPORT ssize_t write(int fd, const void *data, size_t size) {
     }
 
     ssize_t result = -1;
-    if (write_is_allowed(fd, LAYER_SOCKET, data, size)) {
+    if (ask_to_write(fd, LAYER_SOCKET, data, size)) {
         result = delivery_write_refusal_to_qmgr(fd, data, size);
     }
-    if (result == 0) { /* it is no such refusal, so nothing is written yet */
+    if (result == 0) { /* the data is no report of a refusal, and is not written yet */
         result = NEXT(write)(fd, data, size);
     }
 
@@ -243,7 +260,7 @@ int SSL_get_fd(const struct ssl_st *ssl) __attribute__((weak, visibility("defaul
 EXPORT int SSL_read(struct ssl_st *ssl, void *data, int size);
 EXPORT int SSL_write(struct ssl_st *ssl, const void *data, int size);
 
-/* @return -1: the shim does not follow this session */
+/* Return the socket of a TLS session, or -1 if the shim does not follow it. */
 static int socket_of_tls_session(const struct ssl_st *ssl) {
     if (!shim_is_active() || SSL_get_fd == NULL) {
         return -1;
@@ -251,14 +268,19 @@ static int socket_of_tls_session(const struct ssl_st *ssl) {
     return SSL_get_fd(ssl);
 }
 
-/* A library that a daemon has loaded with dlopen() can have an OpenSSL that RTLD_NEXT does not
- * reach, as the client of a table has in a Postfix without TLS. */
+/* Find the real function of OpenSSL, and store it in `cache` for the next call.
+ *
+ * RTLD_NEXT does not reach an OpenSSL that came with a library which the daemon has loaded by
+ * dlopen(), such as the client of a lookup table in a Postfix without TLS. So the libraries that
+ * are already loaded are also searched by name.
+ * @return NULL: this process has no OpenSSL */
 static any_function *find_in_openssl(any_function *_Atomic *cache, const char *name) {
     static const char *const libraries[] = {"libssl.so.4", "libssl.so.3", "libssl.so.1.1"};
 
     /* relaxed: each thread would find the same address */
     any_function *next = atomic_load_explicit(cache, memory_order_relaxed);
 
+    /* Search only if the cache is empty: first by RTLD_NEXT, and then in each library. */
     void *found = next == NULL ? dlsym(RTLD_NEXT, name) : NULL;
     for (size_t i = 0; next == NULL && found == NULL && i < ARRAY_SIZE(libraries); i++) {
         void *library = dlopen(libraries[i], RTLD_LAZY | RTLD_NOLOAD);
@@ -277,7 +299,7 @@ EXPORT int SSL_write(struct ssl_st *ssl, const void *data, int size) {
     __typeof__(&SSL_write) next = (__typeof__(&SSL_write))find_in_openssl(&cache, "SSL_write");
 
     const int fd = size > 0 ? socket_of_tls_session(ssl) : -1;
-    if (next == NULL || !write_is_allowed(fd, LAYER_TLS, data, (size_t)size)) {
+    if (next == NULL || !ask_to_write(fd, LAYER_TLS, data, (size_t)size)) {
         return -1;
     }
 

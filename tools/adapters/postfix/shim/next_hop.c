@@ -3,9 +3,10 @@
  * Find out for which domain and MX host smtp(8) is connecting. Limits are set by name, but
  * connect() gets only an address, so the shim reads the answers to the delivery's DNS lookups.
  *
- * These also tell mail servers from lookup tables, on any port. Postfix resolves a next hop with
- * its own DNS client, or with getaddrinfo() and no service. The clients of tables pass their port
- * to getaddrinfo(). */
+ * The lookups also distinguish mail servers from the servers of Postfix's lookup tables, such as
+ * MySQL or LDAP, whose connections need no slot. That works on any port. Postfix resolves a next
+ * hop with its own DNS client, or with getaddrinfo() and no service. The clients of tables pass
+ * their port to getaddrinfo(). */
 #include <arpa/nameser.h>
 #include <resolv.h>
 #include <stdio.h>
@@ -17,17 +18,17 @@
 #include "shm/system/smtp_ports.h"
 #include "tools/adapters/postfix/shim/shim.h"
 
-struct exchanger {
+struct mx_host {
     unsigned preference;
     char name[NAME_BYTES];
-    bool has_address; /* a lookup has found one */
+    bool has_address; /* a lookup has found an address of this host */
 };
 
 static struct dns_cache dns_answers; /* the answers to this delivery's lookups */
 static struct ports table_ports;     /* the ports of servers that hold lookup tables */
 
 /* The most preferred hosts of the last MX answer, in order. */
-static struct exchanger mx_hosts[MX_HOSTS_MAX];
+static struct mx_host mx_hosts[MX_HOSTS_MAX];
 static size_t mx_count;
 
 void next_hop_reset(void) {
@@ -37,7 +38,7 @@ void next_hop_reset(void) {
 }
 
 /* Insert a host in the order of preference. A full list drops the least preferred one. */
-static void add_mx_host(const struct exchanger *host) {
+static void insert_mx_host(const struct mx_host *host) {
     size_t position = MX_HOSTS_MAX;
     if (mx_count < MX_HOSTS_MAX) {
         position = mx_count;
@@ -55,10 +56,11 @@ static void add_mx_host(const struct exchanger *host) {
     }
 }
 
-/* Fill in the turn for a next hop of which this address has been found.
- * @return false: it can be a content filter, whose port is not known yet */
+/* An address of the next hop has been found. Fill in `turn`, and mark the MX host of that address.
+ * @return false: do not ask for a turn. A loopback address without MX records can be a content
+ * filter, which only its port will show */
 static bool build_turn_request(const struct sockaddr *address, struct turn *turn) {
-    (void)dns_cache_find(&dns_answers, address, &turn->names, 1);
+    (void)dns_cache_find(&dns_answers, address, &turn->names, /* capacity = */ 1);
 
     /* Without MX records, this is the only host. Otherwise, the loop writes over it. */
     (void)snprintf(turn->hosts, sizeof turn->hosts, " %u:%s", turn->names.preference,
@@ -83,12 +85,13 @@ bool next_hop_learn_dns_answer(const unsigned char *answer, int length, struct t
         return false;
     }
 
+    /* Collect the MX hosts. The first address ends the search. */
     for (int i = 0; ns_parserr(&message, ns_s_an, i, &record) == 0; i++) {
         const unsigned char *data = ns_rr_rdata(record);
         const size_t size = ns_rr_rdlen(record);
         struct sockaddr_in v4 = {.sin_family = AF_INET};
         struct sockaddr_in6 v6 = {.sin6_family = AF_INET6};
-        struct exchanger host = {.has_address = false};
+        struct mx_host host = {.has_address = false};
 
         if (ns_rr_type(record) == ns_t_a && size == sizeof v4.sin_addr) {
             memcpy(&v4.sin_addr, data, size);
@@ -104,7 +107,7 @@ bool next_hop_learn_dns_answer(const unsigned char *answer, int length, struct t
             dn_expand(answer, answer + length, data + NS_INT16SZ, host.name, NAME_BYTES) > 0 &&
             host.name[0] != '\0') {
             host.preference = ns_get16(data);
-            add_mx_host(&host);
+            insert_mx_host(&host);
         }
     }
     return false;
@@ -141,7 +144,7 @@ bool next_hop_learn_addresses(const char *node, const struct addrinfo *list, str
 }
 
 bool next_hop_find_names_of_address(const struct sockaddr *to, struct names *names) {
-    const bool is_known = dns_cache_find(&dns_answers, to, names, 1) > 0;
+    const bool is_known = dns_cache_find(&dns_answers, to, names, /* capacity = */ 1) > 0;
 
     if (port_is_for_mail(ip_port(to))) {
         return true;
@@ -151,7 +154,7 @@ bool next_hop_find_names_of_address(const struct sockaddr *to, struct names *nam
 
 void next_hop_append_same_preference_mx(const struct names *names, char request[PACKET_BYTES]) {
     for (size_t i = 0; i < mx_count; i++) {
-        const struct exchanger *host = &mx_hosts[i];
+        const struct mx_host *host = &mx_hosts[i];
         const size_t length = strlen(request);
         if (host->has_address && host->preference == names->preference &&
             strcasecmp(host->name, names->host) != 0) {

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * Follow what smtp(8) exchanges with the queue manager. The request tells how many recipients a
+ * Follow what smtp(8) exchanges with the queue manager. The request says how many recipients a
  * delivery has, and the report whether Postfix holds it against the destination.
  * Both are lists of names and values, each of which ends with a NUL (deliver_request.c in Postfix).
  *
@@ -24,8 +24,8 @@ struct queue_manager {
     int fd; /**< the descriptor on which the last request has begun */
     enum { REQUEST_NONE, REQUEST_IN_NAME, REQUEST_IN_VALUE } state;
     bool is_count; /**< the value that is being read is the number of recipients */
-    char word[32]; /**< beginning of that name or value */
-    size_t length;
+    char word[32]; /**< the beginning of the name or value that is being read */
+    size_t length; /**< the bytes in `word` */
     struct delivery_request request;
 };
 

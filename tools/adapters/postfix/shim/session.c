@@ -1,10 +1,17 @@
 /* SPDX-License-Identifier: MIT */
-/* The SMTP session of a delivery. It begins in one of three ways:
+/* Follow the SMTP session of a delivery. Have the watcher count each message before its commands
+ * leave, and report how the session has ended, so that the watcher knows when its slot is free.
+ * The quoted words, such as "tie" and "left", are requests of protocol.h.
+ *
+ * With TLS, each write is seen twice: as plain text in SSL_write() (LAYER_TLS), and as records in
+ * write() (LAYER_SOCKET). Only the plain text is parsed.
+ *
+ * A session begins in one of three ways:
  *
  * - with connect();
  * - with EHLO on another socket, after smtp(8) has passed the connection to tlsproxy(8);
  * - with RSET on a socket from the connection cache (see smtp_rset_timeout in postconf(5)). If that
- *   write fails, Postfix drops the socket without a word, and connects. */
+ *   write fails, Postfix drops the socket silently, and connects. */
 #include <errno.h>
 #include <string.h>
 
@@ -17,23 +24,24 @@
 enum { HANDSHAKE_WRITES = 6 };
 
 static struct session {
-    int fd;               /* the socket to the receiver; -1: none */
-    enum verdict verdict; /* the watcher's answer for its slot. VERDICT_DEFER: each write fails */
-    bool is_used;         /* Postfix has read or written, so it was established */
-    bool may_continue;    /* the session can go on through a socket to tlsproxy */
-    bool is_encrypted;    /* the socket carries TLS records */
-    unsigned tls_writes;  /* writes of TLS records before the shim has seen MAIL FROM */
-    bool sees_tls;        /* SSL_write() was called for it */
-    unsigned allowed;     /* recipients that the watcher has counted */
-    bool owes_quota;      /* the watcher must count the accepted ones before the content leaves */
+    int fd;                      /* the socket to the receiver; -1: none */
+    enum verdict verdict;        /* the watcher's answer; with VERDICT_DEFER, each write fails */
+    bool is_used;                /* Postfix has read or written, so it was established */
+    bool may_move_to_proxy;      /* the session can go on through a socket to tlsproxy */
+    bool is_encrypted;           /* the socket carries TLS records */
+    unsigned tls_writes;         /* writes of TLS records before the shim has seen MAIL FROM */
+    bool has_seen_ssl_write;     /* the shim sees the plain text of this TLS session */
+    unsigned counted_recipients; /* how many the watcher was asked to count */
+    bool must_count_accepted;    /* ask again before the content, with the accepted recipients */
     struct dialogue dialogue;
 } session = {.fd = -1};
 
+/* Does the session have a slot, so that the watcher wants to know what happens on it? */
 static bool session_is_limited(void) {
     return session.verdict == VERDICT_GO || session.verdict == VERDICT_GO_RATED;
 }
 
-/* Tell the watcher both ends of the connection, so that it can ask the kernel about it. */
+/* Report both ends of the connection, so that the watcher can ask the kernel about its state. */
 static void report_socket_endpoints(int fd, const struct sockaddr *to) {
     struct sockaddr_storage storage = {0};
     struct sockaddr *from = (struct sockaddr *)&storage;
@@ -43,28 +51,29 @@ static void report_socket_endpoints(int fd, const struct sockaddr *to) {
     (void)getsockname(fd, from, &(socklen_t){sizeof storage});
     ip_format_address(to->sa_family, ip_bytes(from), local);
     ip_format_address(to->sa_family, ip_bytes(to), remote);
-    (void)watcher_send_request(-1, "tie %s %u %s %u", local, ip_port(from), remote, ip_port(to));
+    (void)watcher_send_request(NO_ATTACHMENT, "tie %s %u %s %u", local, ip_port(from), remote,
+                               ip_port(to));
 }
 
 int session_connect(int fd, const struct sockaddr *to, socklen_t length) {
     const __CONST_SOCKADDR_ARG address = {.__sockaddr__ = to};
     const enum verdict verdict = delivery_ask_to_connect(fd, to);
     if (verdict == VERDICT_DEFER) {
-        errno = EUSERS;
+        errno = EUSERS; /* the shim's strerror() turns this into the reason */
         return -1;
     }
 
     const int result = NEXT(connect)(fd, address, length);
-    const int error = errno;
+    const int saved_errno = errno;
 
     if (verdict != VERDICT_UNCOUNTED) {
-        session = (struct session){.fd = fd, .verdict = verdict, .may_continue = true};
+        session = (struct session){.fd = fd, .verdict = verdict, .may_move_to_proxy = true};
         report_socket_endpoints(fd, to);
-    } else if (session.fd < 0) { /* otherwise, this is a table that the session looks up */
-        session.may_continue = false;
+    } else if (session.fd < 0) { /* during a session, this would be the server of a lookup table */
+        session.may_move_to_proxy = false;
     }
 
-    errno = error;
+    errno = saved_errno;
     return result;
 }
 
@@ -76,10 +85,11 @@ static bool starts_with(const char *data, size_t size, const char *text) {
 static void detect_session_on_new_fd(int fd, const char *data, size_t size) {
     /* The session goes on through tlsproxy, with the slot that its connect() has got. */
     if (starts_with(data, size, "EHLO ") || starts_with(data, size, "HELO ")) {
-        const enum verdict verdict = session.may_continue ? session.verdict : VERDICT_UNCOUNTED;
+        const enum verdict verdict =
+            session.may_move_to_proxy ? session.verdict : VERDICT_UNCOUNTED;
         session = (struct session){.fd = fd, .verdict = verdict};
         if (session_is_limited()) {
-            (void)watcher_send_request(-1, "alias %llu", socket_cookie(fd));
+            (void)watcher_send_request(NO_ATTACHMENT, "alias %llu", socket_cookie(fd));
         }
         return;
     }
@@ -102,35 +112,45 @@ static void count_attempt(const char *commands, size_t size) {
     struct dialogue after = session.dialogue;
     dialogue_on_write(&after, commands, size);
     const unsigned recipients = dialogue_recipients_to_count(&after);
-    if (recipients <= session.allowed) { /* a write can be repeated */
+    if (recipients <= session.counted_recipients) { /* a write can be repeated */
         return;
     }
 
     /* Count all recipients at once. Without PIPELINING they come one by one, and a limit could run
      * out in between. */
     const unsigned announced = delivery_uncounted_recipients();
-    session.allowed = MAX(announced, recipients);
-    const enum verdict verdict =
-        delivery_ask_to_send(session.allowed, STAGE_ATTEMPT, session.verdict == VERDICT_GO_RATED);
+    session.counted_recipients = MAX(announced, recipients);
+    const enum verdict verdict = delivery_ask_to_send(session.counted_recipients, STAGE_ATTEMPT,
+                                                      session.verdict == VERDICT_GO_RATED);
 
-    session.owes_quota |= verdict == VERDICT_GO_TO_CONTENT;
+    session.must_count_accepted |= verdict == VERDICT_GO_TO_CONTENT;
     if (verdict == VERDICT_DEFER) {
         session.verdict = VERDICT_DEFER;
     }
 }
 
+/* Before the first write of content, have the watcher count the recipients that the receiver has
+ * accepted, if it has asked for that. After a refusal, the content does not leave. */
 static void count_accepted_recipients(void) {
     const unsigned accepted = dialogue_accepted_recipients(&session.dialogue);
-    if (!session.owes_quota || accepted == 0) {
+    if (!session.must_count_accepted || accepted == 0) {
         return;
     }
 
-    session.owes_quota = false;
+    session.must_count_accepted = false;
     const bool is_rated = session.verdict == VERDICT_GO_RATED;
     if (delivery_ask_to_send(accepted, STAGE_ACCEPTED, is_rated) == VERDICT_DEFER) {
         session.verdict = VERDICT_DEFER;
         /* After a failed write of content, Postfix would wait minutes for an early reply. */
         (void)shutdown(session.fd, SHUT_RD);
+    }
+}
+
+/* Notice the start of TLS in a write to the socket, and count the writes from then on. */
+static void track_tls_records(const char *data, size_t size) {
+    session.is_encrypted |= starts_with(data, size, "\x16\x03"); /* a ClientHello */
+    if (session.is_encrypted) {
+        session.tls_writes++;
     }
 }
 
@@ -144,12 +164,9 @@ bool session_may_write(int fd, enum layer layer, const char *data, size_t size) 
     }
 
     session.is_used = true;
-    session.sees_tls |= layer == LAYER_TLS;
+    session.has_seen_ssl_write |= layer == LAYER_TLS;
     if (layer == LAYER_SOCKET && !session.dialogue.has_mail) {
-        session.is_encrypted |= starts_with(data, size, "\x16\x03"); /* a ClientHello */
-        if (session.is_encrypted) {
-            session.tls_writes++;
-        }
+        track_tls_records(data, size);
     }
 
     if (is_tracked_plaintext(fd, layer)) {
@@ -187,7 +204,7 @@ void session_after_read(int fd, enum layer layer, const char *data, ssize_t size
 
 static enum ending classify_session_end(bool is_connected) {
     /* More than a handshake has gone over TLS, but not through SSL_write(). */
-    if (session.tls_writes >= HANDSHAKE_WRITES && !session.sees_tls) {
+    if (session.tls_writes >= HANDSHAKE_WRITES && !session.has_seen_ssl_write) {
         return ENDING_OPAQUE;
     }
 
@@ -205,7 +222,7 @@ static enum ending classify_session_end(bool is_connected) {
 }
 
 static bool may_be_passed_to_proxy(void) {
-    if (!session.may_continue || !session_is_limited() || session.is_encrypted) {
+    if (!session.may_move_to_proxy || !session_is_limited() || session.is_encrypted) {
         return false;
     }
 
@@ -214,9 +231,9 @@ static bool may_be_passed_to_proxy(void) {
     return !session.dialogue.may_begin_mail && session.dialogue.unanswered == 0;
 }
 
-/* Postfix closes without reading the reply to QUIT. The kernel would then reset the connection and
- * forget it, while the receiver still counts it. With a copy, the watcher sees the receiver's FIN.
- * It also needs the copy to end an idle connection. */
+/* After an orderly end, the watcher gets a copy of the socket. Postfix closes without reading the
+ * reply to QUIT, so the kernel would reset the connection and forget it, while the receiver still
+ * counts it. With the copy, the watcher sees the receiver's FIN, and can end an idle connection. */
 bool session_before_close(int fd) {
     struct sockaddr_storage peer;
     if (fd != session.fd) {
@@ -227,14 +244,14 @@ bool session_before_close(int fd) {
         getpeername(fd, (struct sockaddr *)&peer, &(socklen_t){sizeof peer}) == 0;
     const enum ending ending = classify_session_end(is_connected);
 
-    session.may_continue &= ending == ENDING_OTHER && !session.dialogue.has_mail;
+    session.may_move_to_proxy &= ending == ENDING_OTHER && !session.dialogue.has_mail;
     if (may_be_passed_to_proxy()) {
-        (void)watcher_send_request(fd, "alias 0");
+        (void)watcher_send_request(fd, "alias 0"); /* 0: the socket to tlsproxy is not known yet */
     }
 
     const bool is_orderly = ending == ENDING_QUIT || ending == ENDING_IDLE;
     if (session.verdict != VERDICT_UNCOUNTED) {
-        const int attached = is_orderly ? fd : -1;
+        const int attached = is_orderly ? fd : NO_ATTACHMENT;
         (void)watcher_send_request(attached, "left %s", session_ending_name(ending));
     }
 

@@ -33,13 +33,16 @@ void starter_ensure_running(void);
 
 /* ---- the connection to the watcher (watcher_client.c) ---- */
 
-enum { REASON_BYTES = 1024 };
+enum { REASON_BYTES = 1024, NO_ATTACHMENT = -1 };
 
-/** Send a request, without waiting for an answer. fd: a descriptor to attach; -1: none
+/** Send a request, without waiting for an answer.
+ * @param fd  a descriptor to attach, or NO_ATTACHMENT
  * @return false: the watcher has ended */
 bool watcher_send_request(int fd, const char *format, ...) __attribute__((format(printf, 2, 3)));
 
-/** Wait for the answer to the last request. @return VERDICT_NONE: the watcher has ended */
+/** Wait for the answer to the last request.
+ * @param reason  gets the text that follows the verdict
+ * @return VERDICT_NONE: the watcher has ended */
 enum verdict watcher_await_answer(char reason[REASON_BYTES]);
 
 /** Send a request, and wait for its answer. */
@@ -81,7 +84,8 @@ void delivery_after_read(int fd, const char *data, size_t size);
  * @return as write(); 0: it is something else */
 ssize_t delivery_write_refusal_to_qmgr(int fd, const char *data, size_t size);
 
-/** Acquire a slot for connect(). @return one of the three verdicts to go on, or VERDICT_DEFER */
+/** Acquire a slot for connect().
+ * @return VERDICT_GO, VERDICT_GO_RATED, VERDICT_UNCOUNTED or VERDICT_DEFER */
 enum verdict delivery_ask_to_connect(int fd, const struct sockaddr *to);
 
 /** As delivery_ask_to_connect(), for a socket from the connection cache. */
@@ -109,12 +113,14 @@ unsigned long long socket_cookie(int fd);
 /** Forget the names of the previous delivery. */
 void next_hop_reset(void);
 
-/** Learn from an answer of Postfix's DNS client, or of getaddrinfo().
- * @return true: `turn` is set, because this is an address of the next hop */
+/** The data for the request "turn", with which a delivery joins the line for a slot. */
 struct turn {
     struct names names;
-    char hosts[PACKET_BYTES - 2 * NAME_BYTES];
+    char hosts[PACKET_BYTES - 2 * NAME_BYTES]; /**< " PREFERENCE:HOST" for each MX host */
 };
+
+/** Learn from an answer of Postfix's DNS client, or of getaddrinfo().
+ * @return true: `turn` is set, because this is an address of the next hop */
 bool next_hop_learn_dns_answer(const unsigned char *answer, int length, struct turn *turn);
 bool next_hop_learn_addresses(const char *node, const struct addrinfo *list, struct turn *turn);
 
@@ -132,7 +138,8 @@ int session_connect(int fd, const struct sockaddr *to, socklen_t length);
 /** Where bytes were seen: on the socket, or inside TLS. */
 enum layer { LAYER_SOCKET, LAYER_TLS };
 
-/** Call these before and after each write, and after each read, of any descriptor.
+/** Call these before and after each write, and after each read, of any descriptor. The first one
+ * can wait for the watcher, and has it count the message that the write begins.
  * @return false: the write must fail */
 bool session_may_write(int fd, enum layer layer, const char *data, size_t size);
 void session_after_write(int fd, enum layer layer, const char *data, ssize_t size);

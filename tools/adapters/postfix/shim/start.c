@@ -1,6 +1,10 @@
 /* SPDX-License-Identifier: MIT */
-/* Run the watcher's starter, unless this Postfix has one. master(8) starts each daemon as root in
- * the queue directory, so this happens before the daemon's main(), which gives that up. */
+/* Make sure that this Postfix has a watcher, the service that holds its slots.
+ *
+ * The watcher is run by the *starter*, a process of the program slotshare-watcher that holds a lock
+ * on the watcher's directory. So a daemon that gets this lock knows that there is no starter, and
+ * runs one. master(8) starts each daemon as root in the queue directory, and the daemon's main()
+ * gives up root. So this code runs before main(). */
 #include <errno.h>
 #include <limits.h>
 #include <spawn.h>
@@ -11,7 +15,7 @@
 #include "tools/adapters/postfix/lib/starter.h"
 #include "tools/adapters/postfix/shim/shim.h"
 
-/* master(8) leads the process group of its daemons. */
+/* Has master(8) started this process? It leads the process group of its daemons. */
 static bool is_daemon_of_master(void) {
     return geteuid() == 0 && getppid() == getpgrp() && access("pid/master.pid", F_OK) == 0;
 }
@@ -20,6 +24,8 @@ static bool is_daemon_of_master(void) {
 static bool find_watcher_program(char out[PATH_MAX]) {
     char directory[PATH_MAX];
     Dl_info library;
+
+    /* Any object of this library serves to find its file. */
     if (dladdr(shim_service, &library) == 0 || realpath(library.dli_fname, directory) == NULL) {
         return false;
     }
@@ -35,14 +41,14 @@ void starter_ensure_running(void) {
     posix_spawn_file_actions_t actions;
     pid_t pid;
 
-    /* Under SELinux, only some daemons may run the starter. The others must leave the lock to
-     * those. */
+    /* Under SELinux, only some daemons may run the starter. The others must not take the lock, so
+     * access to the program is checked first. */
     if (!is_daemon_of_master() || !find_watcher_program(path)) {
         return;
     }
 
     const int lock = watcher_directory_lock();
-    if (lock < 0) {
+    if (lock < 0) { /* usually, because a starter has it */
         return;
     }
 
