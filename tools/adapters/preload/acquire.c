@@ -1,9 +1,12 @@
 /* SPDX-License-Identifier: MIT */
-/*
- * The preloaded library's calls of libslotshare: open the segment before the program enters a
- * chroot, acquire a slot for a connection, with a wait if the program can afford one, and release
- * it.
- */
+/* The preloaded library's calls of libslotshare: acquire a slot for a connection, and release it.
+ *
+ * Two things make that harder than in a program that was written for slotshare:
+ *
+ * - The program may call chroot(), and so lose its path to the segment. For that case, the
+ *   original root directory is kept open, and becomes the working directory during each call.
+ * - The program may be unable to wait in connect(). An event loop never waits. Any other thread
+ *   waits only while the other connections of its process make progress. */
 #include <arpa/inet.h>
 #include <errno.h>
 #include <fcntl.h>
@@ -17,8 +20,8 @@
 
 /* ---- calls of the library ---- */
 
-static int root = -1;           /* the root directory at the start */
-static atomic_bool is_confined; /* the program has called chroot() */
+static int original_root_fd = -1; /* the root directory before any chroot() */
+static atomic_bool is_confined;   /* the program has called chroot() */
 _Thread_local bool must_not_chdir;
 
 /* Call the library where it can find its files. A daemon that changes its root directory has no
@@ -32,7 +35,7 @@ static int call_outside_chroot(struct call *call, int (*function)(struct call *)
     /* Change the directory only if it can be restored. */
     bool has_moved = false;
     if (working_directory >= 0 && fchdir(working_directory) == 0) {
-        has_moved = fchdir(root) == 0;
+        has_moved = fchdir(original_root_fd) == 0;
     }
 
     call->place = &settings.place;
@@ -47,7 +50,8 @@ static int call_outside_chroot(struct call *call, int (*function)(struct call *)
     return result;
 }
 
-/* Open the segment, because this process may be unable to find it later. */
+/* Open the segment, because this process may be unable to find it later. Any call does that, and
+ * safe_call() then keeps the handle. */
 static void open_segment_early(void) {
     struct call call = {0};
     (void)call_outside_chroot(&call, call_explain);
@@ -55,7 +59,7 @@ static void open_segment_early(void) {
 
 void segment_open_at_start(void) {
     const int fd = open("/", O_PATH | O_DIRECTORY | O_CLOEXEC);
-    root = fcntl(fd, F_DUPFD_CLOEXEC, KEPT_DESCRIPTOR_MIN);
+    original_root_fd = fcntl(fd, F_DUPFD_CLOEXEC, KEPT_DESCRIPTOR_MIN);
     (void)close(fd);
     open_segment_early();
 }
@@ -64,10 +68,13 @@ void segment_prepare_for_chroot(void) {
     if (!atomic_exchange(&is_confined, true)) {
         /* Drop the leading '/', so that the paths are relative to the earlier root directory. */
         settings.place.directory++;
-        settings.place.config += settings.place.config != NULL; /* NULL stays NULL */
+
+        /* `config` can be NULL, and must then stay NULL. */
+        const size_t config_prefix_length = settings.place.config != NULL ? 1 : 0;
+        settings.place.config += config_prefix_length;
     }
 
-    if (fcntl(root, F_GETFD) >= 0) { /* the program has not closed it */
+    if (fcntl(original_root_fd, F_GETFD) >= 0) { /* the program has not closed it */
         safe_call_close();
         open_segment_early();
     }
@@ -75,18 +82,19 @@ void segment_prepare_for_chroot(void) {
 
 /* ---- problems ---- */
 
-/* Write why the limits could not be asked, and log it once for all processes of a kind. If it
- * lasts, a later process logs it again. */
-static void describe_failure(const char *reason, int result, char out[REASON_BYTES]) {
+/* Write to `out` why the limits could not be checked, and log that unless another process of this
+ * user and binding has done so. If the failure outlasts that process, a later one logs it again. */
+static void describe_and_log_failure(const char *reason, int result, char out[REASON_BYTES]) {
     char line[REASON_BYTES + TEXT_BYTES];
 
-    /* A path at the beginning can be relative to the root directory. */
+    /* After chroot(), a path at the beginning of the reason lacks its leading '/'. The first word
+     * is a path if it has a '/' before any ':' or blank. */
     const bool is_relative = reason[0] != '/' && strcspn(reason, "/") < strcspn(reason, ": ");
     (void)snprintf(out, REASON_BYTES, "%s%s", is_relative ? "/" : "", reason);
 
     if (is_first_to_log("trouble")) {
         (void)snprintf(line, sizeof line, "%s; until this is fixed, mail is %s", out,
-                       describe_effect_on_mail(result, settings.hold != 0));
+                       describe_effect_on_mail(result, settings.hold_if_missing != 0));
         log_line(line);
     }
 }
@@ -96,24 +104,25 @@ static bool result_allows_mail(int result) {
     if (slotshare_must_hold(result)) {
         return false;
     }
-    return result != SLOTSHARE_ENOSEGMENT || !settings.hold;
+    return result != SLOTSHARE_ENOSEGMENT || !settings.hold_if_missing;
 }
 
 /* ---- waiting ---- */
 
-/* An event loop has other work meanwhile. */
+/* An event loop must not wait in connect(), because it has other work meanwhile. */
 static bool caller_may_block(void) {
     return settings.wait_ms > 0 && !in_event_loop;
 }
 
 static int acquire_with_timeout(struct call *call, int wait_ms) {
     call->wait_ms = wait_ms;
-    call->until = -1;
+    call->until = -1; /* no descriptor ends the wait early */
     return call_outside_chroot(call, call_acquire);
 }
 
-/* Is waiting in vain? Then the limit that is to blame is the reason of the refusal. */
-static bool waiting_is_futile(struct call *call) {
+/* Find a limit that will give no slot within the longest wait. If there is one, store it in
+ * call->why as the reason of the refusal. @return false: waiting can succeed */
+static bool find_futile_limit(struct call *call) {
     struct call explanation = {.connection = call->connection};
     (void)call_outside_chroot(&explanation, call_explain);
 
@@ -124,47 +133,58 @@ static bool waiting_is_futile(struct call *call) {
     return futile != NULL;
 }
 
-/* The connections that have the slots may need this thread, or a lock that it holds. Then they
- * cannot end while the thread waits, so no slot becomes free. */
-static int acquire_unless_self_deadlocked(struct call *call, bool *stalled) {
-    int wait_ms = (int)settings.wait_ms;
+/* Wait for a slot, but give up if another connection of this process stalls. The connections that
+ * have the slots may need this thread, or a lock that it holds. Then they cannot end while the
+ * thread waits, so no slot becomes free.
+ * @param is_stalled  set to whether that has happened */
+static int acquire_unless_self_deadlocked(struct call *call, bool *is_stalled) {
+    enum { CHECK_EVERY_MS = STALL_MS / 2 };
+    int left_ms = (int)settings.wait_ms;
     int result = SLOTSHARE_FULL;
 
-    while (result == SLOTSHARE_FULL && wait_ms > 0) {
-        const bool has_no_slots = connections_count_with_slots(stalled) == 0;
-        if (*stalled) {
+    while (result == SLOTSHARE_FULL && left_ms > 0) {
+        const bool has_no_slots = connections_count_with_slots(is_stalled) == 0;
+        if (*is_stalled) {
             break;
         }
 
         /* While this process has other connections, wait in parts, and look at those in between. */
-        int part_ms = wait_ms;
-        if (!has_no_slots && wait_ms >= STALL_MS / 2) {
-            part_ms = STALL_MS / 2;
+        int part_ms = left_ms;
+        if (!has_no_slots && left_ms >= CHECK_EVERY_MS) {
+            part_ms = CHECK_EVERY_MS;
         }
         result = acquire_with_timeout(call, part_ms);
-        wait_ms -= part_ms;
+        left_ms -= part_ms;
     }
     return result;
 }
 
+/* With SLOTSHARE_EBUSY, the old segment is still in use. With SLOTSHARE_EGONE, it has been removed,
+ * and the new one is not there yet. */
+static bool segment_is_being_replaced(int result) {
+    return result == SLOTSHARE_EBUSY || result == SLOTSHARE_EGONE;
+}
+
 /* After an upgrade, wait until the processes of the earlier version have ended, and the bridge has
- * replaced the segment. This takes seconds, while deferred mail is tried again after minutes. */
+ * replaced the segment. This takes seconds, while deferred mail is tried again after minutes.
+ * @param result  of the attempt that has failed
+ * @return the result of the last attempt to acquire a slot */
 static int wait_for_new_segment(struct call *call, int result) {
     enum {
         PAUSE_MS = 500,
         BRIDGE_MS = 10000 /* the longest wait once the old segment is gone */
     };
     char reason[REASON_BYTES];
-    describe_failure(call->reason, result, reason);
+    describe_and_log_failure(call->reason, result, reason);
 
     int left_ms = (int)settings.wait_ms;
-    while ((result == SLOTSHARE_EBUSY || result == SLOTSHARE_EGONE) && left_ms > 0) {
+    while (segment_is_being_replaced(result) && left_ms > 0) {
         (void)poll(NULL, 0, PAUSE_MS);
         if (result == SLOTSHARE_EGONE && left_ms > BRIDGE_MS) {
             left_ms = BRIDGE_MS;
         }
         left_ms -= PAUSE_MS;
-        result = acquire_with_timeout(call, 0);
+        result = acquire_with_timeout(call, /* wait_ms = */ 0);
     }
     return result;
 }
@@ -203,8 +223,8 @@ static void warn_if_host_has_no_name(const struct connection *connection) {
     }
 }
 
-/* A confined process has not seen the lookups of this connection, so its limits are unknown. That
- * is an error, unless the library has one of its own, such as a missing segment. */
+/* A process in a chroot has not seen the lookups for this connection, so its limits are unknown.
+ * @return SLOTSHARE_ENAME, unless the library has another error, such as a missing segment */
 static int fail_for_unknown_names(struct call *call, const struct connection *connection) {
     const int result = call_outside_chroot(call, call_explain);
     if (result != SLOTSHARE_OK) {
@@ -221,6 +241,8 @@ static int fail_for_unknown_names(struct call *call, const struct connection *co
 static void describe_full_limit(const struct slotshare_limit *limit, const char *host,
                                 char why[REASON_BYTES]) {
     char when[TEXT_BYTES] = "later";
+
+    /* Only a rate limit has a window, and so can know when it has room again. */
     if (limit->seconds != 0 && limit->retry_ms != UINT64_MAX) {
         const uint64_t retry_s = (limit->retry_ms + 999) / 1000;
         (void)snprintf(when, sizeof when, "in %" PRIu64 " s", retry_s);
@@ -229,21 +251,21 @@ static void describe_full_limit(const struct slotshare_limit *limit, const char 
     (void)snprintf(why, REASON_BYTES, "no slot for %s is free, try again %s", host, when);
 }
 
-bool segment_acquire_slot(struct connection *connection, bool known, char why[REASON_BYTES]) {
+bool segment_acquire_slot(struct connection *connection, bool has_names, char why[REASON_BYTES]) {
     struct call call = {.connection = connection_names(connection)};
 
     int result;
-    if (known || !atomic_load(&is_confined)) {
-        result = acquire_with_timeout(&call, 0);
+    if (has_names || !atomic_load(&is_confined)) {
+        result = acquire_with_timeout(&call, /* wait_ms = */ 0);
     } else {
         result = fail_for_unknown_names(&call, connection);
     }
 
-    if (caller_may_block() && (result == SLOTSHARE_EBUSY || result == SLOTSHARE_EGONE)) {
+    if (caller_may_block() && segment_is_being_replaced(result)) {
         result = wait_for_new_segment(&call, result);
     }
-    if (caller_may_block() && result == SLOTSHARE_FULL && !waiting_is_futile(&call)) {
-        result = acquire_unless_self_deadlocked(&call, &connection->stalls);
+    if (caller_may_block() && result == SLOTSHARE_FULL && !find_futile_limit(&call)) {
+        result = acquire_unless_self_deadlocked(&call, &connection->has_stalled_others);
     }
 
     if (result == SLOTSHARE_OK) {
@@ -253,7 +275,7 @@ bool segment_acquire_slot(struct connection *connection, bool known, char why[RE
     } else if (result == SLOTSHARE_FULL) {
         describe_full_limit(&call.why.counter[0], connection->names.host, why);
     } else {
-        describe_failure(call.reason, result, why);
+        describe_and_log_failure(call.reason, result, why);
     }
     return result_allows_mail(result);
 }

@@ -1,7 +1,14 @@
 /* SPDX-License-Identifier: MIT */
-/* Before 0.3.0, `slotshare postfix on` put this library into LD_PRELOAD, and master(8) keeps that
- * environment until it is restarted. A restart would interrupt deliveries, so an upgrade needs
- * none: each new smtp process loads the shim (tools/adapters/postfix) in addition. */
+/* Support a Postfix that a version before 0.3.0 has set up.
+ *
+ * Back then, `slotshare postfix on` put this library into LD_PRELOAD, and master(8) keeps that
+ * environment until it is restarted. Now Postfix needs another library, the *shim*, and a service
+ * that holds its slots, the *watcher* (tools/adapters/postfix). A restart would interrupt
+ * deliveries, so this file makes the upgrade work without one:
+ *
+ * - Each new smtp process executes itself again, with the shim in LD_PRELOAD.
+ * - The other daemons load the shim only to start the watcher.
+ * - Descriptors that daemons with the earlier library still pass on are dropped. */
 #include <errno.h>
 #include <limits.h>
 #include <poll.h>
@@ -18,6 +25,7 @@
 
 #define SHIM "libslotshare-postfix.so"
 
+/* Write the path of a file in the directory of this library. @return false: it is not readable */
 static bool path_beside_library(const char *name, char out[PATH_MAX]) {
     char directory[PATH_MAX];
     Dl_info library;
@@ -29,10 +37,10 @@ static bool path_beside_library(const char *name, char out[PATH_MAX]) {
     return snprintf(out, PATH_MAX, "%s/%s", directory, name) < PATH_MAX && access(out, R_OK) == 0;
 }
 
-/* @return the age in seconds of a process of smtp(8); -1: it is another program, or has ended */
+/* Return the age of an smtp process in seconds; -1 if it is another program, or has ended. */
 static long long smtp_process_age(long pid) {
     enum { NAME_FIELD = 2, START_TIME_FIELD = 22 }; /* in /proc/PID/stat */
-    char text[1024];
+    char text[1024]; /* first the path of that file, and then its line */
     struct timespec uptime;
 
     (void)snprintf(text, sizeof text, "/proc/%ld/stat", pid);
@@ -47,6 +55,7 @@ static long long smtp_process_age(long pid) {
     }
     (void)fclose(file);
 
+    /* Skip from the name to the start time. `field` is NULL if the line lacks either. */
     for (int number = NAME_FIELD; field != NULL && number < START_TIME_FIELD; number++) {
         field = strchr(field + 1, ' ');
     }
@@ -58,10 +67,10 @@ static long long smtp_process_age(long pid) {
     return uptime.tv_sec - strtoll(field, NULL, 10) / sysconf(_SC_CLK_TCK);
 }
 
-/* Has master(8) an smtp process from before this library was installed? */
+/* Does master(8), the parent, have an smtp process from before this library was installed? */
 static bool pre_upgrade_smtp_is_running(void) {
-    enum { ROUNDING_S = 2 };
-    char text[64];
+    enum { ROUNDING_S = 2 }; /* both ages are rounded to seconds */
+    char text[64]; /* first the path of the list of children, and then each number in it */
     Dl_info library;
     struct stat installed;
     if (dladdr(&settings, &library) == 0 || stat(library.dli_fname, &installed) != 0) {
@@ -76,17 +85,22 @@ static bool pre_upgrade_smtp_is_running(void) {
     }
 
     bool is_running = false;
-    while (!is_running && fscanf(children, "%63s", text) == 1) {
+    while (fscanf(children, "%63s", text) == 1) {
         const long long age_s = smtp_process_age(strtol(text, NULL, 10));
-        is_running = age_s >= 0 && age_s + ROUNDING_S >= library_age_s;
+        if (age_s >= 0 && age_s + ROUNDING_S >= library_age_s) {
+            is_running = true;
+            break;
+        }
     }
     (void)fclose(children);
     return is_running;
 }
 
-/* An earlier process takes a connection from the cache without telling the watcher, which would
- * take it for idle, and end it in the middle of a message. So processes that start beside one
- * neither fill nor use the cache. */
+/* Execute this program again, so that the new LD_PRELOAD takes effect. Return only after a failure.
+ *
+ * An smtp process from before the upgrade takes connections from the cache without reporting that.
+ * The watcher would consider such a connection idle, and end it in the middle of a message. So
+ * while one of those processes runs, a new process gets options that turn the cache off. */
 static void reexec_with_shim(char **argv) {
     static char *const no_cache[] = {"-o", "smtp_connection_cache_on_demand=no", "-o",
                                      "smtp_connection_cache_destinations=", NULL};
@@ -96,6 +110,7 @@ static void reexec_with_shim(char **argv) {
         count++;
     }
 
+    /* There is room for the options, and without them the list still ends with NULL. */
     char **arguments = calloc(1, count * sizeof *argv + sizeof no_cache);
     if (arguments == NULL) {
         return;
@@ -106,7 +121,7 @@ static void reexec_with_shim(char **argv) {
         memcpy(arguments + count, no_cache, sizeof no_cache);
     }
 
-    /* NOLINTNEXTLINE(performance-no-int-to-ptr): the kernel passes the path so */
+    /* NOLINTNEXTLINE(performance-no-int-to-ptr): the kernel passes the path as an integer */
     (void)execv((const char *)getauxval(AT_EXECFN), arguments);
     free(arguments);
 }
@@ -128,7 +143,7 @@ void postfix_load_shim(char **argv) {
 
     if (path_beside_library(SHIM, path)) {
         (void)snprintf(libraries, sizeof libraries, "%s:%s", path, loaded != NULL ? loaded : "");
-        if (setenv("LD_PRELOAD", libraries, 1) == 0) {
+        if (setenv("LD_PRELOAD", libraries, /* overwrite = */ 1) == 0) {
             reexec_with_shim(argv);
         }
     }
@@ -158,14 +173,18 @@ static bool expects_one_descriptor(const struct msghdr *message) {
            message->msg_controllen <= CMSG_SPACE(sizeof(int));
 }
 
-/* Daemons that still run the earlier library attach two descriptors to each connection that they
- * pass on. Postfix would take that for an error, and tlsproxy(8) for a failed handshake. So drop
- * the two. One of them had the slot. While tlsproxy has a connection, the sender keeps a copy of
- * that; a cached connection would have none, so it ends here, before its slot. */
-ssize_t postfix_recvmsg_drop_legacy_fds(int from, struct msghdr *message, int flags) {
+/* Daemons that still run the earlier library attach two further descriptors to each connection that
+ * they pass on. Postfix would take that for an error, and tlsproxy(8) for a failed handshake. So
+ * close those two.
+ *
+ * One of the two holds the slot. While tlsproxy has a connection, the sender keeps a copy of that
+ * descriptor, so the slot lasts. A cached connection would have no slot, so it is ended. */
+ssize_t postfix_recvmsg_drop_legacy_fds(int fd, struct msghdr *message, int flags) {
+    enum { CONNECTION_FD, FIRST_LEGACY_FD, SECOND_LEGACY_FD, PASSED_FDS }; /* indexes in `fds` */
+    _Static_assert((int)PASSED_FDS == (int)FD_PASSING_MAX, "the buffer fits exactly these");
     int fds[FD_PASSING_MAX];
     if (!expects_one_descriptor(message)) {
-        return NEXT(recvmsg)(from, message, flags);
+        return NEXT(recvmsg)(fd, message, flags);
     }
 
     /* Receive into a larger buffer, which has room for the two further descriptors. */
@@ -173,7 +192,7 @@ ssize_t postfix_recvmsg_drop_legacy_fds(int from, struct msghdr *message, int fl
     struct msghdr larger = *message;
     larger.msg_control = control.bytes;
     larger.msg_controllen = CMSG_LEN(sizeof fds);
-    const ssize_t result = NEXT(recvmsg)(from, &larger, flags);
+    const ssize_t result = NEXT(recvmsg)(fd, &larger, flags);
     message->msg_namelen = larger.msg_namelen;
     message->msg_flags = larger.msg_flags;
     message->msg_controllen = 0;
@@ -185,10 +204,10 @@ ssize_t postfix_recvmsg_drop_legacy_fds(int from, struct msghdr *message, int fl
     if (header->cmsg_type == SCM_RIGHTS && header->cmsg_len == CMSG_LEN(sizeof fds)) {
         memcpy(fds, CMSG_DATA(header), sizeof fds);
         if (strcmp(settings.program, "tlsproxy") != 0) {
-            end_cached_connection(fds[0]);
+            end_cached_connection(fds[CONNECTION_FD]);
         }
-        (void)NEXT(close)(fds[1]);
-        (void)NEXT(close)(fds[2]);
+        (void)NEXT(close)(fds[FIRST_LEGACY_FD]);
+        (void)NEXT(close)(fds[SECOND_LEGACY_FD]);
     }
 
     /* Hand Postfix only the first descriptor. */

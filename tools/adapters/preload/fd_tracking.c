@@ -1,8 +1,13 @@
 /* SPDX-License-Identifier: MIT */
-/*
- * Track which file descriptors are SMTP connections with a slot, across close(), dup() and fork(),
- * so that the slot lasts as long as the connection.
- */
+/* Track which file descriptors are SMTP connections, across close(), dup() and fork(), so that a
+ * slot lasts as long as its connection.
+ *
+ * A table maps each descriptor to its struct connection, which copies of a descriptor share. The
+ * mutex guards changes of the table, and the search of other threads' connections. A thread reads
+ * the entry of a descriptor that it is using without the mutex.
+ *
+ * A slot normally belongs to a descriptor of its own, held.keep, which a child process inherits
+ * with the connection. Only if that could not be made does the handle held.handle hold the slot. */
 #include <errno.h>
 #include <fcntl.h>
 #include <linux/tcp.h>
@@ -17,10 +22,10 @@
 #include "shm/system/smtp_ports.h"
 #include "tools/adapters/preload/preload.h"
 
-enum { DESCRIPTORS = 65536 };
+enum { DESCRIPTORS_MAX = 65536 };
 
-static struct connection *table[DESCRIPTORS]; /* by descriptor; NULL: it is not followed */
-static int highest = -1;                      /* the highest descriptor that was ever followed */
+static struct connection *connection_by_fd[DESCRIPTORS_MAX]; /* NULL: it is not followed */
+static int highest_fd = -1; /* the highest descriptor that was ever followed */
 static pthread_mutex_t mutex = PTHREAD_MUTEX_INITIALIZER;
 
 static ino_t inode_of(int fd) {
@@ -29,13 +34,14 @@ static ino_t inode_of(int fd) {
 }
 
 struct connection *connection_of_fd(int fd) {
-    return fd >= 0 && fd < DESCRIPTORS ? table[fd] : NULL;
+    return fd >= 0 && fd < DESCRIPTORS_MAX ? connection_by_fd[fd] : NULL;
 }
 
-/* Return the first descriptor above `fd` that has a connection; -1: there is none. */
+/* Return the first descriptor above `fd` that has a connection, or -1 if there is none. A search
+ * begins with an `fd` of -1. */
 static int next_tracked_descriptor(int fd) {
-    while (++fd <= highest) {
-        if (table[fd] != NULL) {
+    while (++fd <= highest_fd) {
+        if (connection_by_fd[fd] != NULL) {
             return fd;
         }
     }
@@ -44,17 +50,17 @@ static int next_tracked_descriptor(int fd) {
 
 static void track_descriptor(int fd, struct connection *connection) {
     (void)pthread_mutex_lock(&mutex);
-    table[fd] = connection;
-    connection->copies++;
-    if (fd > highest) {
-        highest = fd;
+    connection_by_fd[fd] = connection;
+    connection->descriptors++;
+    if (fd > highest_fd) {
+        highest_fd = fd;
     }
     (void)pthread_mutex_unlock(&mutex);
 }
 
 struct connection *connection_add(int fd, const struct names *names) {
     struct connection *connection = NULL;
-    if (fd >= 0 && fd < DESCRIPTORS) {
+    if (fd >= 0 && fd < DESCRIPTORS_MAX) {
         connection = calloc(1, sizeof *connection);
     }
     if (connection == NULL) {
@@ -64,7 +70,7 @@ struct connection *connection_add(int fd, const struct names *names) {
 
     connection->inode = inode_of(fd);
     connection->names = *names;
-    connection->refusal = -1;
+    connection->fake_server_fd = -1;
     connection->held.keep = -1;
     track_descriptor(fd, connection);
     return connection;
@@ -72,15 +78,19 @@ struct connection *connection_add(int fd, const struct names *names) {
 
 bool connection_is_known(int fd) {
     const struct connection *connection = connection_of_fd(fd);
-    if (connection != NULL && connection->inode != inode_of(fd)) {
-        connection_end(connection_remove(fd));
-        connection = NULL;
+    if (connection == NULL) {
+        return false;
     }
-    return connection != NULL;
+
+    if (connection->inode != inode_of(fd)) {
+        connection_end(connection_remove(fd));
+        return false;
+    }
+    return true;
 }
 
 bool connection_has_slot(const struct connection *connection) {
-    if (connection->passed) {
+    if (connection->is_shared) {
         return false;
     }
     return connection->held.keep >= 0 || connection->held.handle != NULL;
@@ -88,8 +98,8 @@ bool connection_has_slot(const struct connection *connection) {
 
 /* Report the line that the program has just read to its end, if it is a refusal. */
 static void end_reply_line(struct connection *connection) {
-    connection->reply[connection->length] = '\0';
-    connection->length = 0;
+    connection->reply[connection->reply_length] = '\0';
+    connection->reply_length = 0;
 
     if (connection->reply[0] == '4' || connection->reply[0] == '5') {
         segment_report_smtp_reply(connection, connection->reply);
@@ -105,13 +115,14 @@ void connection_after_read(int fd, const char *data, size_t size) {
     for (size_t i = 0; i < size; i++) {
         if (data[i] == '\n') {
             end_reply_line(connection);
-        } else if (connection->length < REPLY_BYTES - 1) {
-            connection->reply[connection->length++] = data[i];
+        } else if (connection->reply_length < REPLY_BYTES - 1) {
+            connection->reply[connection->reply_length++] = data[i];
         }
     }
 }
 
-/* Has the receiver waited for the program for STALL_MS? */
+/* Has the receiver waited for the program for STALL_MS? That is so if it has sent nothing for that
+ * long, and the program has not read its last reply, or has not begun a TLS handshake. */
 static bool receiver_is_waiting_for_program(int fd) {
     struct tcp_info info = {0};
     struct sockaddr_in6 peer = {0}; /* IPv4 has its port at the same offset */
@@ -130,20 +141,20 @@ static bool receiver_is_waiting_for_program(int fd) {
         return true;
     }
 
-    /* On port 465, the program sends first. */
+    /* On port 465, TLS begins at once, so the program sends first. */
     return ntohs(peer.sin6_port) == PORT_SUBMISSIONS && info.tcpi_data_segs_out == 0;
 }
 
-int connections_count_with_slots(bool *stalled) {
+int connections_count_with_slots(bool *is_stalled) {
     int count = 0;
-    *stalled = false;
+    *is_stalled = false;
 
     (void)pthread_mutex_lock(&mutex);
-    for (int fd = next_tracked_descriptor(-1); fd >= 0 && !*stalled;
+    for (int fd = next_tracked_descriptor(-1); fd >= 0 && !*is_stalled;
          fd = next_tracked_descriptor(fd)) {
-        if (connection_has_slot(table[fd])) {
+        if (connection_has_slot(connection_by_fd[fd])) {
             count++;
-            *stalled = receiver_is_waiting_for_program(fd);
+            *is_stalled = receiver_is_waiting_for_program(fd);
         }
     }
     (void)pthread_mutex_unlock(&mutex);
@@ -156,11 +167,11 @@ struct connection *connection_remove(int fd) {
     }
 
     (void)pthread_mutex_lock(&mutex);
-    struct connection *connection = table[fd];
-    table[fd] = NULL;
+    struct connection *connection = connection_by_fd[fd];
+    connection_by_fd[fd] = NULL;
     if (connection != NULL) {
-        connection->copies--;
-        if (connection->copies > 0) {
+        connection->descriptors--;
+        if (connection->descriptors > 0) {
             connection = NULL; /* another descriptor still has it */
         }
     }
@@ -174,20 +185,21 @@ void connection_end(struct connection *connection) {
         return;
     }
 
-    /* A slot without a descriptor stays if another process may have the connection. */
+    /* If a child process shares the connection, a slot with a descriptor lasts until the child has
+     * closed its copy. A slot without a descriptor would be free at once, so it is not released. */
     if (connection_has_slot(connection) || connection->held.keep >= 0) {
         segment_release_slot(connection);
     }
 
-    (void)close(connection->refusal);
+    (void)close(connection->fake_server_fd);
     free(connection);
     errno = saved_errno;
 }
 
-/* After execve(), the new program has the descriptor that keeps the slot, if it has the
- * connection. */
+/* If the connection's descriptor survives execve(), let the descriptor of its slot survive, too, by
+ * clearing FD_CLOEXEC. */
 static void keep_slot_across_exec(int fd) {
-    const int slot_fd = table[fd]->held.keep;
+    const int slot_fd = connection_by_fd[fd]->held.keep;
     if (slot_fd >= 0 && (fcntl(fd, F_GETFD) & FD_CLOEXEC) == 0) {
         (void)fcntl(slot_fd, F_SETFD, 0);
     }
@@ -199,15 +211,15 @@ void connection_after_dup(int from, int to) {
     }
 
     connection_end(connection_remove(to));
-    if (connection_of_fd(from) != NULL && to >= 0 && to < DESCRIPTORS) {
-        track_descriptor(to, table[from]);
+    if (connection_of_fd(from) != NULL && to >= 0 && to < DESCRIPTORS_MAX) {
+        track_descriptor(to, connection_by_fd[from]);
         keep_slot_across_exec(to);
     }
 }
 
 void connections_share_with_child(void) {
     for (int fd = next_tracked_descriptor(-1); fd >= 0; fd = next_tracked_descriptor(fd)) {
-        table[fd]->passed = true;
+        connection_by_fd[fd]->is_shared = true;
         keep_slot_across_exec(fd);
     }
 }

@@ -1,7 +1,10 @@
 /* SPDX-License-Identifier: MIT */
-/* Release a slot when the receiver has closed the connection, too, because the receiver counts it
- * until then. The program has closed its descriptor meanwhile, and goes on. A thread has a copy of
- * it, and waits. */
+/* Release a slot only when the receiver has closed the connection, too, because the receiver counts
+ * the connection until then.
+ *
+ * The program must not wait for that in close(). So its descriptor is closed at once, and a new
+ * thread keeps a copy of the socket: the connection *lingers*. That thread waits for the receiver
+ * for at most CLOSE_MS, and then releases the slot. */
 #include <errno.h>
 #include <fcntl.h>
 #include <poll.h>
@@ -13,7 +16,7 @@
 #include "shm/system/clock.h"
 #include "tools/adapters/preload/preload.h"
 
-static atomic_int threads; /* those that wait for a receiver */
+static atomic_int lingering_threads;
 
 /* Return when the other end is closed, too, or after CLOSE_MS. */
 static void wait_for_receiver_to_close(int fd) {
@@ -28,7 +31,7 @@ static void wait_for_receiver_to_close(int fd) {
     }
 }
 
-static void *run_thread(void *arg) {
+static void *run_linger_thread(void *arg) {
     struct connection *connection = arg;
     (void)pthread_detach(pthread_self());
 
@@ -36,14 +39,15 @@ static void *run_thread(void *arg) {
      * allows that only with CAP_SYS_ADMIN. */
     must_not_chdir = unshare(CLONE_FS) != 0;
 
-    wait_for_receiver_to_close(connection->copy);
-    (void)close(connection->copy);
+    wait_for_receiver_to_close(connection->linger_fd);
+    (void)close(connection->linger_fd);
     connection_end(connection);
-    atomic_fetch_sub(&threads, 1);
+    atomic_fetch_sub(&lingering_threads, 1);
     return NULL;
 }
 
-static bool start_thread(struct connection *connection) {
+/* Start a thread, which then owns the connection. @return false: the caller still owns it */
+static bool start_linger_thread(struct connection *connection) {
     pthread_t thread;
     sigset_t all_signals;
     sigset_t old_mask;
@@ -51,9 +55,10 @@ static bool start_thread(struct connection *connection) {
     (void)sigfillset(&all_signals); /* signals are for the program's own threads */
     (void)pthread_sigmask(SIG_SETMASK, &all_signals, &old_mask);
 
-    atomic_fetch_add(&threads, 1);
-    const bool started = pthread_create(&thread, NULL, run_thread, connection) == 0;
-    atomic_fetch_sub(&threads, started ? 0 : 1);
+    /* Count the thread before it can end, and undo that if it does not start. */
+    atomic_fetch_add(&lingering_threads, 1);
+    const bool started = pthread_create(&thread, NULL, run_linger_thread, connection) == 0;
+    atomic_fetch_sub(&lingering_threads, started ? 0 : 1);
 
     (void)pthread_sigmask(SIG_SETMASK, &old_mask, NULL);
     return started;
@@ -78,16 +83,16 @@ int connection_close(int fd) {
 
     const bool lingers = connection_has_slot(connection) && closes_without_reset(fd) &&
                          connection_is_limited(connection);
-    connection->copy = lingers ? NEXT(fcntl)(fd, F_DUPFD_CLOEXEC, KEPT_DESCRIPTOR_MIN) : -1;
+    connection->linger_fd = lingers ? NEXT(fcntl)(fd, F_DUPFD_CLOEXEC, KEPT_DESCRIPTOR_MIN) : -1;
 
     const int result = NEXT(close)(fd);
     const int saved_errno = errno;
 
     /* The copy keeps the connection open, so send the FIN that close() would have sent. That fails
      * if the socket was not connected. Without a thread, the slot is released at once. */
-    if (connection->copy < 0 || shutdown(connection->copy, SHUT_WR) != 0 ||
-        !start_thread(connection)) {
-        (void)close(connection->copy);
+    if (connection->linger_fd < 0 || shutdown(connection->linger_fd, SHUT_WR) != 0 ||
+        !start_linger_thread(connection)) {
+        (void)close(connection->linger_fd);
         connection_end(connection);
     }
 
@@ -95,16 +100,17 @@ int connection_close(int fd) {
     return result;
 }
 
-/* A program can end right after its last connection. Its slots would be free at once then. */
+/* A program can exit right after its last connection, which would free its slots at once. So let
+ * the lingering connections end first. */
 __attribute__((destructor)) static void linger_wait_at_exit(void) {
     enum { PAUSE_MS = 5 };
     const int64_t deadline = clock_ms() + CLOSE_MS;
 
-    while (atomic_load(&threads) > 0 && clock_ms() < deadline) {
+    while (atomic_load(&lingering_threads) > 0 && clock_ms() < deadline) {
         (void)poll(NULL, 0, PAUSE_MS);
     }
 }
 
 void linger_reset_after_fork(void) {
-    atomic_store(&threads, 0);
+    atomic_store(&lingering_threads, 0);
 }
