@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
-/** Decisions about one attempt to deliver a message, which Exim's module and slotshare-socket
- * share.
+/**
+ * Decisions about one attempt to deliver a message, which Exim's module and slotshare-socket share.
  */
 #include <stdbool.h>
 #include <stdint.h>
@@ -15,12 +15,15 @@
 /**
  * Return how many deliveries of new mail can wait for a full limit. Each has a process, and locks
  * its message against the operator's commands, so it is only a few for each slot.
- * @param least  the number for queue runners
+ * @param minimum  the number that is allowed for queue runners
  */
-static inline int64_t max_waiters_for_new_mail(const struct slotshare_limit *limit, int64_t least) {
-    enum { PER_SLOT = 5, MOST = 100 };
-    const int64_t most = limit->limit < MOST / PER_SLOT ? PER_SLOT * (int64_t)limit->limit : MOST;
-    return most > least ? most : least;
+static inline int64_t max_waiters_for_new_mail(const struct slotshare_limit *limit,
+                                               int64_t minimum) {
+    enum { WAITERS_PER_SLOT = 5, WAITERS_MAX = 100 };
+    const int64_t waiters = limit->limit < WAITERS_MAX / WAITERS_PER_SLOT
+                                ? WAITERS_PER_SLOT * (int64_t)limit->limit
+                                : WAITERS_MAX;
+    return waiters > minimum ? waiters : minimum;
 }
 
 /** New mail waits in slices, and only while its limit keeps giving slots to others. So a receiver
@@ -32,6 +35,7 @@ struct takes_search {
     uint64_t takes;
 };
 
+/** Callback of slotshare_stat_counters(). @return nonzero: the counter is found, so stop */
 static inline int read_acquire_count(const struct slotshare_counter_stat *counter, void *arg) {
     struct takes_search *search = arg;
     const bool found = strcmp(counter->name, search->counter) == 0;
@@ -49,13 +53,15 @@ static inline uint64_t count_acquires(slotshare *handle, const char *counter) {
 /* Does a section apply to this host that does not apply to every host? */
 static inline bool mx_host_has_own_config_section(slotshare *handle, struct slotshare_connection to,
                                                   const char *host) {
-    struct slotshare_explanation own, any;
+    struct slotshare_explanation own, any; /* for this host, and for one that no section names */
     to.host = host;
     const bool known = slotshare_explain(handle, &to, &own) == SLOTSHARE_OK;
     to.host = "any.invalid";
     if (!known || slotshare_explain(handle, &to, &any) != SLOTSHARE_OK) {
         return false;
     }
+
+    /* Look for a limit of this host whose section the other host lacks. */
     for (uint32_t i = 0; i < own.count; i++) {
         bool is_common = own.counter[i].scope == SLOTSHARE_SCOPE_NONE;
         for (uint32_t k = 0; k < any.count; k++) {

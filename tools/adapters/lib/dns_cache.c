@@ -1,9 +1,17 @@
 /* SPDX-License-Identifier: MIT */
 /* Learn from DNS answers which domain and MX host an address stands for.
  *
- * The cache is a ring of entries. An MX record adds one whose key is the host. When the program
- * then asks for that host's address, the entry's names are stored again, with the address as the
- * key. */
+ * The cache is a ring of entries, each of which maps a *key* to names. The *age* of an entry is 1
+ * for the newest. A key can have several entries, because domains can share a host, and hosts an
+ * address. A delivery to example.org typically adds these:
+ *
+ *     answer                            key             domain       host
+ *     example.org MX 10 mx.example.net  mx.example.net  example.org  mx.example.net
+ *     mx.example.net A 192.0.2.1        192.0.2.1       example.org  mx.example.net
+ *
+ * So an answer inherits the names that the cache has for the name in its question. A name without
+ * an entry stands for itself, as both domain and host. One mutex guards all caches of the process.
+ */
 #include "tools/adapters/lib/dns_cache.h"
 
 #include <arpa/inet.h>
@@ -18,6 +26,8 @@
 
 #include "shm/system/ip.h"
 
+enum { UNUSED_HASH = 0, NO_ROW = -1 };
+
 static pthread_mutex_t mutex = PTHREAD_MUTEX_INITIALIZER;
 
 /* Copy a name without a final dot. */
@@ -31,7 +41,7 @@ static void copy_name(char out[NAME_BYTES], const char *name) {
     out[length] = '\0';
 }
 
-/* The hash ignores the case of letters. It is never 0, which marks an unused row. */
+/* The hash ignores the case of letters. Its highest bit is set, so it is never UNUSED_HASH. */
 static uint32_t hash_key(const char *key) {
     enum { LOWER_CASE_BIT = 0x20 };
     uint32_t hash = 0;
@@ -39,19 +49,19 @@ static uint32_t hash_key(const char *key) {
     for (const char *c = key; *c != '\0'; c++) {
         hash = hash * 31 + ((unsigned char)*c | (uint32_t)LOWER_CASE_BIT);
     }
-    return hash | 1U << 31;
+    return hash | (1U << 31);
 }
 
 /* Find the next older entry with this key.
- * @param age  0 at first; set to that of the entry, which is 1 for the newest of all
- * @return its row; -1: there is none */
+ * @param age  where the search stands: 0 at first, and then the age of the entry that was found
+ * @return the row of the entry, or NO_ROW, which is negative */
 static int find_next_older_entry(const struct dns_cache *cache, const char *key, unsigned *age) {
     const uint32_t hash = hash_key(key);
 
     for (;;) {
         (*age)++;
         if (*age > NAMES_FACTS || *age > cache->count) {
-            return -1;
+            return NO_ROW;
         }
 
         const int row = (int)((cache->count - *age) % NAMES_FACTS);
@@ -61,8 +71,8 @@ static int find_next_older_entry(const struct dns_cache *cache, const char *key,
     }
 }
 
-/* Several MX hosts of a domain can have one address. Then the one that the domain prefers is the
- * first, because mail servers connect to that first. @return as dns_cache_find() */
+/* Write the names that a key stands for, the newest first. If there are none, out[0] gets the key
+ * as both names. @return the number of entries that were found, at most `capacity` */
 static size_t find_names_for_key(const struct dns_cache *cache, const char *key, struct names *out,
                                  size_t capacity) {
     size_t count = 0;
@@ -74,6 +84,8 @@ static size_t find_names_for_key(const struct dns_cache *cache, const char *key,
             break;
         }
 
+        /* Several MX hosts of a domain can have one address. Swap the one that the domain prefers
+         * to the front, because mail servers connect to that first. */
         struct names names = cache->row[row].names;
         if (count > 0 && strcasecmp(names.domain, out->domain) == 0 &&
             names.preference < out->preference) {
@@ -81,7 +93,8 @@ static size_t find_names_for_key(const struct dns_cache *cache, const char *key,
             *out = cache->row[row].names;
         }
         if (count < capacity) {
-            out[count++] = names;
+            out[count] = names;
+            count++;
         }
     }
 
@@ -98,7 +111,8 @@ static bool names_are_equal(const struct names *a, const struct names *b) {
            a->preference == b->preference;
 }
 
-/* Each entry is stored only once, so that a repeated answer does not evict the others. */
+/* Make these names the newest of their key. Equal entries are stored only once, so that a repeated
+ * answer does not evict the others. */
 static void add_cache_entry(struct dns_cache *cache, const char *key, const struct names *names) {
     struct dns_cache_entry entry = {.names = *names};
     unsigned age = 0;
@@ -109,8 +123,8 @@ static void add_cache_entry(struct dns_cache *cache, const char *key, const stru
     }
     copy_name(entry.key, key);
 
-    /* An equal entry will do if it is the newest of its key, and not about to be evicted. Any other
-     * one is removed. */
+    /* An equal entry will do if it is the newest of its key, and in the younger half of the ring,
+     * so that it is not about to be evicted. Any other equal entry is removed. */
     for (;;) {
         const int row = find_next_older_entry(cache, entry.key, &age);
         if (row < 0) {
@@ -121,11 +135,12 @@ static void add_cache_entry(struct dns_cache *cache, const char *key, const stru
             if (is_newest && age <= NAMES_FACTS / 2) {
                 return;
             }
-            cache->hash[row] = 0;
+            cache->hash[row] = UNUSED_HASH;
         }
         is_newest = false;
     }
 
+    /* The new entry replaces the oldest one. */
     cache->row[cache->count % NAMES_FACTS] = entry;
     cache->hash[cache->count++ % NAMES_FACTS] = hash_key(entry.key);
 }
@@ -152,7 +167,7 @@ const unsigned char *dns_find_answer(const unsigned char *data, size_t *size) {
     return is_dns_answer(data, *size) ? data : NULL;
 }
 
-/* Read a name in a record's data. @return false: there is none. */
+/* Read the name at this offset in a record's data. @return false: there is no valid name */
 static bool read_name_from_record(const ns_msg *message, const ns_rr *record, size_t offset,
                                   char out[NS_MAXDNAME]) {
     if (ns_rr_rdlen(*record) <= offset) {
@@ -162,8 +177,8 @@ static bool read_name_from_record(const ns_msg *message, const ns_rr *record, si
                      out, NS_MAXDNAME) >= 0;
 }
 
-/* Return the domain of the name "_service._tcp.domain". NULL: it is no such name, or that of a
- * service that Postfix asks for its tables. */
+/* Return the domain of the name "_service._tcp.domain". NULL: it is no such name, or its service is
+ * LDAP or Kerberos, which Postfix uses for its lookup tables. */
 static const char *domain_of_srv_name(const char *name) {
     static const char tcp[] = "._tcp.";
     const char *end = strchrnul(name, '.');
@@ -176,37 +191,39 @@ static const char *domain_of_srv_name(const char *name) {
     return end + strlen(tcp);
 }
 
-/* asked: what the question's name stands for. @return false: the record has no host or address. */
+/* Store the host of an MX or SRV record, or the address of an A or AAAA record.
+ * @param asked  the names for which the question's name stands
+ * @return false: the record has no host or address */
 static bool cache_dns_record(struct dns_cache *cache, const ns_msg *message, const ns_rr *record,
                              const struct names *asked) {
     enum {
-        MX_HOST = NS_INT16SZ,     /* the host comes after the preference */
-        SRV_HOST = 3 * NS_INT16SZ /* or after priority, weight and port */
+        MX_HOST_OFFSET = NS_INT16SZ,     /* the host comes after the preference */
+        SRV_HOST_OFFSET = 3 * NS_INT16SZ /* or after priority, weight and port */
     };
-    char text[NS_MAXDNAME];
+    char key[NS_MAXDNAME]; /* the host, or the address as text */
     const ns_type type = (ns_type)ns_rr_type(*record);
     const size_t size = ns_rr_rdlen(*record);
 
     const char *domain = NULL;
-    size_t host_offset = SRV_HOST;
+    size_t host_offset = SRV_HOST_OFFSET;
     if (type == ns_t_mx) {
         domain = asked->host;
-        host_offset = MX_HOST;
+        host_offset = MX_HOST_OFFSET;
     } else if (type == ns_t_srv) {
         domain = domain_of_srv_name(asked->host);
     }
 
-    if (domain != NULL && read_name_from_record(message, record, host_offset, text)) {
+    if (domain != NULL && read_name_from_record(message, record, host_offset, key)) {
         struct names names = {.preference = (uint16_t)ns_get16(ns_rr_rdata(*record))};
         copy_name(names.domain, domain);
-        copy_name(names.host, text);
-        add_cache_entry(cache, text, &names);
+        copy_name(names.host, key);
+        add_cache_entry(cache, key, &names);
         return true;
     }
 
     if ((type == ns_t_a && size == NS_INADDRSZ) || (type == ns_t_aaaa && size == NS_IN6ADDRSZ)) {
-        ip_format_address(type == ns_t_a ? AF_INET : AF_INET6, ns_rr_rdata(*record), text);
-        add_cache_entry(cache, text, asked);
+        ip_format_address(type == ns_t_a ? AF_INET : AF_INET6, ns_rr_rdata(*record), key);
+        add_cache_entry(cache, key, asked);
         return true;
     }
     return false;
@@ -217,39 +234,44 @@ static bool is_loopback_record(const ns_rr *record) {
            ns_rr_rdata(*record)[0] == IN_LOOPBACKNET;
 }
 
-/* An address also stands for the targets of the CNAME records that lead to it. */
+/* Store each address in an answer also under the targets of the CNAME records that lead to it,
+ * apart from loopback addresses. */
 static void cache_cname_aliases(struct dns_cache *cache, ns_msg *message,
                                 const struct names *asked) {
     enum { ALIASES_MAX = 4 };
     char target[NS_MAXDNAME];
-    struct names alias[ALIASES_MAX];
-    size_t count = 0;
+    struct names aliases[ALIASES_MAX];
+    size_t alias_count = 0;
     ns_rr record;
 
     for (int i = 0; ns_parserr(message, ns_s_an, i, &record) == 0; i++) {
         const ns_type type = (ns_type)ns_rr_type(record);
-        if (type == ns_t_cname && read_name_from_record(message, &record, 0, target)) {
-            if (count == ALIASES_MAX) {
-                count -= 1; /* keep the end of a long chain */
+        if (type == ns_t_cname &&
+            read_name_from_record(message, &record, /* offset = */ 0, target)) {
+            if (alias_count == ALIASES_MAX) {
+                alias_count -= 1; /* keep the end of a long chain */
             }
-            alias[count] = *asked;
-            copy_name(alias[count].host, target);
-            if (strcasecmp(asked->domain, asked->host) == 0) {
-                copy_name(alias[count].domain, target);
+            aliases[alias_count] = *asked;
+            copy_name(aliases[alias_count].host, target);
+            if (strcasecmp(asked->domain, asked->host) == 0) { /* the host is its own domain */
+                copy_name(aliases[alias_count].domain, target);
             }
-            count++;
+            alias_count++;
         }
 
-        const bool is_address = type == ns_t_a || type == ns_t_aaaa;
-        for (size_t k = 0; k < count && is_address; k++) {
+        if (type != ns_t_a && type != ns_t_aaaa) {
+            continue;
+        }
+        for (size_t k = 0; k < alias_count; k++) {
             if (!is_loopback_record(&record)) {
-                (void)cache_dns_record(cache, message, &record, &alias[k]);
+                (void)cache_dns_record(cache, message, &record, &aliases[k]);
             }
         }
     }
 }
 
-/* is_sniffed: as in dns_cache_store_sniffed_answer() */
+/* Store the records of an answer to one question, and ignore any other data.
+ * @param is_sniffed  also store the targets of CNAME records, and skip addresses in 127/8 */
 static void cache_dns_answer(struct dns_cache *cache, const unsigned char *answer, int length,
                              bool is_sniffed) {
     ns_msg message;
@@ -262,14 +284,14 @@ static void cache_dns_answer(struct dns_cache *cache, const unsigned char *answe
     }
 
     (void)pthread_mutex_lock(&mutex);
-    (void)find_names_for_key(cache, ns_rr_name(record), &asked, 1);
+    (void)find_names_for_key(cache, ns_rr_name(record), &asked, /* capacity = */ 1);
 
     /* The aliases come first, so that the name that was asked for is the newest. */
     if (is_sniffed) {
         cache_cname_aliases(cache, &message, &asked);
     }
 
-    char target[NS_MAXDNAME] = "";
+    char cname_target[NS_MAXDNAME] = "";
     bool has_host_or_address = false;
     for (int i = 0; ns_parserr(&message, ns_s_an, i, &record) == 0; i++) {
         const bool is_ignored = is_sniffed && is_loopback_record(&record);
@@ -277,37 +299,37 @@ static void cache_dns_answer(struct dns_cache *cache, const unsigned char *answe
             has_host_or_address = true;
         }
         if (ns_rr_type(record) == ns_t_cname &&
-            !read_name_from_record(&message, &record, 0, target)) {
+            !read_name_from_record(&message, &record, /* offset = */ 0, cname_target)) {
             break;
         }
     }
 
     /* After an answer with only a CNAME record, the program will ask for its target. */
-    if (!has_host_or_address && target[0] != '\0') {
-        add_cache_entry(cache, target, &asked);
+    if (!has_host_or_address && cname_target[0] != '\0') {
+        add_cache_entry(cache, cname_target, &asked);
     }
     (void)pthread_mutex_unlock(&mutex);
 }
 
 void dns_cache_store_answer(struct dns_cache *cache, const unsigned char *answer, int length) {
-    cache_dns_answer(cache, answer, length, false);
+    cache_dns_answer(cache, answer, length, /* is_sniffed = */ false);
 }
 
 void dns_cache_store_sniffed_answer(struct dns_cache *cache, const unsigned char *answer,
                                     int length) {
-    cache_dns_answer(cache, answer, length, true);
+    cache_dns_answer(cache, answer, length, /* is_sniffed = */ true);
 }
 
 void dns_cache_store_host_address(struct dns_cache *cache, const char *host, int family,
                                   const void *address) {
     const int saved_errno = errno;
-    char text[INET6_ADDRSTRLEN];
+    char key[INET6_ADDRSTRLEN];
     struct names names;
-    ip_format_address(family, address, text);
+    ip_format_address(family, address, key);
 
     (void)pthread_mutex_lock(&mutex);
-    (void)find_names_for_key(cache, host, &names, 1);
-    add_cache_entry(cache, text, &names);
+    (void)find_names_for_key(cache, host, &names, /* capacity = */ 1);
+    add_cache_entry(cache, key, &names);
     (void)pthread_mutex_unlock(&mutex);
 
     errno = saved_errno;
@@ -315,21 +337,21 @@ void dns_cache_store_host_address(struct dns_cache *cache, const char *host, int
 
 void dns_cache_refresh_entry(struct dns_cache *cache, const struct sockaddr *address,
                              const struct names *names) {
-    char text[INET6_ADDRSTRLEN];
-    ip_format_address(address->sa_family, ip_bytes(address), text);
+    char key[INET6_ADDRSTRLEN];
+    ip_format_address(address->sa_family, ip_bytes(address), key);
 
     (void)pthread_mutex_lock(&mutex);
-    add_cache_entry(cache, text, names);
+    add_cache_entry(cache, key, names);
     (void)pthread_mutex_unlock(&mutex);
 }
 
 size_t dns_cache_find(const struct dns_cache *cache, const struct sockaddr *address,
                       struct names *out, size_t capacity) {
-    char text[INET6_ADDRSTRLEN];
-    ip_format_address(address->sa_family, ip_bytes(address), text);
+    char key[INET6_ADDRSTRLEN];
+    ip_format_address(address->sa_family, ip_bytes(address), key);
 
     (void)pthread_mutex_lock(&mutex);
-    const size_t found = find_names_for_key(cache, text, out, capacity);
+    const size_t found = find_names_for_key(cache, key, out, capacity);
     (void)pthread_mutex_unlock(&mutex);
     return found;
 }

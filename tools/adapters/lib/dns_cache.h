@@ -11,7 +11,8 @@
 #include <stdint.h>
 #include <sys/socket.h>
 
-/** Enough for one process, because it looks names up just before it connects. */
+/** The number of entries in a cache. The default is enough for one process, because that looks
+ * names up just before it connects. */
 #ifndef NAMES_FACTS
 #define NAMES_FACTS 512
 #endif

@@ -1,5 +1,9 @@
 /* SPDX-License-Identifier: MIT */
-/* Parse settings of the form "KEY=VALUE" into a structure, by a table of the possible words. */
+/* Parse settings such as "binding=news wait=60 missing=hold" into a structure.
+ *
+ * The caller has a table with a row for each possible word, which gives the kind and the range of
+ * its value, and the offset of its field in the structure. Each word of the text is stored by the
+ * first row that accepts it. */
 #include "tools/adapters/lib/key_value.h"
 
 #include <errno.h>
@@ -18,19 +22,22 @@ bool key_value_parse_number(const char *text, double low, double high, double *o
     return *out >= low && *out <= high; /* both are false for NaN */
 }
 
-static bool store_text(const struct key_value_row *row, char *out, const char *value) {
+/* Store a pointer to the value, or NULL if it is empty.
+ * @return false: its length is out of range */
+static bool store_text(const struct key_value_row *row, char *field, const char *value) {
     const double length = (double)strlen(value);
     if (length < row->low || length > row->high) {
         return false;
     }
 
     const char *text = *value != '\0' ? value : NULL;
-    memcpy(out, &text, sizeof text);
+    memcpy(field, &text, sizeof text);
     return true;
 }
 
-/* out: the row's field. @return false: another word, or an invalid value */
-static bool parse_key_value_word(const struct key_value_row *row, char *out, const char *word) {
+/* Store a word in the row's field, if the row accepts it.
+ * @return false: the word is for another row, or its value is invalid */
+static bool store_word_by_row(const struct key_value_row *row, char *field, const char *word) {
     const size_t length = strlen(row->word);
     const char *value = word + length;
     double number = 1; /* a flag stores one unit */
@@ -39,7 +46,7 @@ static bool parse_key_value_word(const struct key_value_row *row, char *out, con
         return false;
     }
     if (row->kind == KEY_VALUE_TEXT) {
-        return store_text(row, out, value);
+        return store_text(row, field, value);
     }
 
     if (row->kind == KEY_VALUE_FLAG) {
@@ -51,14 +58,16 @@ static bool parse_key_value_word(const struct key_value_row *row, char *out, con
     }
 
     const int64_t scaled = (int64_t)(number * row->unit);
-    memcpy(out, &scaled, sizeof scaled);
+    memcpy(field, &scaled, sizeof scaled);
     return true;
 }
 
-/* @return false: no row accepts the word */
+/* Store a word in the structure `out`. @return false: no row accepts the word */
 static bool store_word(const struct key_value_row *rows, void *out, const char *word) {
     const struct key_value_row *row = rows;
-    while (row->word != NULL && !parse_key_value_word(row, (char *)out + row->offset, word)) {
+
+    /* Stop at the first row that has stored the word, or at the end of the table. */
+    while (row->word != NULL && !store_word_by_row(row, (char *)out + row->offset, word)) {
         row++;
     }
     return row->word != NULL;

@@ -5,15 +5,15 @@
 #include <stddef.h>
 
 enum key_value_kind {
-    KEY_VALUE_TEXT,   /**< a text of low to high bytes; const char *, NULL if it is empty */
-    KEY_VALUE_NUMBER, /**< a number from low to high; int64_t, `unit` times as large */
-    KEY_VALUE_FLAG    /**< no value; int64_t: unit */
+    KEY_VALUE_TEXT,   /**< `low` to `high` bytes, stored as const char *, which is NULL for "" */
+    KEY_VALUE_NUMBER, /**< from `low` to `high`, multiplied by `unit`, and stored as int64_t */
+    KEY_VALUE_FLAG    /**< a word without a value, which stores `unit` as int64_t */
 };
 
 struct key_value_row {
     const char *word; /**< with its "=" if a value follows; NULL: the last row */
     enum key_value_kind kind;
-    size_t offset; /**< where the value is stored */
+    size_t offset; /**< of the field in which the value is stored */
     double low, high, unit;
 };
 

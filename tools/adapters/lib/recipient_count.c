@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: MIT */
-/* Count the recipients of each message and domain, in a ring in which the newest rows replace the
- * oldest. */
+/* Count the recipients that each message has in each domain.
+ *
+ * The counts are in a ring, in which the newest rows replace the oldest. The key of a row is a hash
+ * of the message and the domain, and a row with a count of 0 has never been used. When another
+ * process routes the same message, it starts a new row, which hides the older one. */
 #include "tools/adapters/lib/recipient_count.h"
 
 #include <string.h>
@@ -16,8 +19,9 @@ static uint64_t hash_message_and_domain(const char *message, const char *domain)
     return XXH3_64bits_withSeed(domain, strlen(domain), seed);
 }
 
-/* Search from the latest row back, until an empty one. @return NULL: there is none */
+/* Return the newest row with this key, or NULL if there is none. */
 static struct recipient_count *find_recipient_count(struct recipient_counts *counts, uint64_t key) {
+    /* `next - age` can wrap around, which does no harm because the size is a power of two. */
     for (uint32_t age = 1; age <= RECIPIENT_COUNTS_MAX; age++) {
         struct recipient_count *row = &counts->row[(counts->next - age) % RECIPIENT_COUNTS_MAX];
         if (row->count == 0) {

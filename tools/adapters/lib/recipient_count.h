@@ -2,9 +2,9 @@
 #pragma once
 /**
  * Estimate how many recipients a message has in each domain, for limits on recipients. Exim does
- * not tell the adapter that. But it asks the adapter whether a domain is held once for each address
- * that it routes, including the expansions of aliases. So the number of these calls is an upper
- * bound.
+ * not pass that number to the adapter. But it asks the adapter whether a domain is held once for
+ * each address that it routes, including the expansions of aliases. So the number of these calls is
+ * an upper bound.
  */
 #include <stdint.h>
 #include <sys/types.h>
@@ -13,10 +13,10 @@ enum { RECIPIENT_COUNTS_MAX = 4096 };
 
 /** The latest counts. All 0: there are none. */
 struct recipient_counts {
-    uint32_t next; /**< the row to replace next */
+    uint32_t next; /**< the number of rows ever started, and so the position of the next */
     struct recipient_count {
         uint64_t key;
-        pid_t process;
+        pid_t process; /**< the process that has counted these recipients */
         unsigned count;
     } row[RECIPIENT_COUNTS_MAX];
 };

@@ -19,19 +19,22 @@ struct refusal {
 
 /** Initially zero. The newest refusals replace the oldest ones. */
 struct refusals {
-    _Atomic uint32_t count;
+    _Atomic uint32_t count; /**< the number of refusals that were ever added */
     struct refusal row[REFUSALS_MAX];
 };
 
-/** Return the next refusal of a message after `last`. NULL: there are no more. */
+/** Return the next unexpired refusal of a message, or NULL if there are no more.
+ * @param last  the previous result; NULL: find the first */
 struct refusal *refused_hosts_next(struct refusals *table, const char *message,
                                    const struct refusal *last);
 
-/** Return the refusal after which mail of this recipient waits. NULL: none, or no recipient. */
+/** Return the refusal by the host for which this recipient's mail waits. NULL: there is none, or
+ * `recipient` is NULL. */
 struct refusal *refused_hosts_find_awaited(struct refusals *table, const char *message,
                                            const char *recipient);
 
 /** Add a refusal. If the recipient's mail waits for no host yet, it waits for this one.
- * @param message, recipient, host  can be NULL; without a message, nothing is stored */
+ * @param message, recipient, host  can be NULL; without a message, nothing is stored
+ * @param seconds  until the refusal expires */
 void refused_hosts_record(struct refusals *table, const char *message, const char *recipient,
                           const char *host, int seconds);

@@ -1,5 +1,7 @@
 /* SPDX-License-Identifier: MIT */
-/* Decode a sender that came as one word with \xNN escapes, and join it to a binding. */
+/* Decode a sender that came as one word of a line, and join it to a binding, which gives the
+ * identity that limits of senders count by. The word has an escape \xNN for each byte that could
+ * break the line, so "john\x20doe" is the sender "john doe". */
 #include "tools/adapters/lib/sender_word.h"
 
 #include <ctype.h>
@@ -14,7 +16,7 @@ static bool is_escape(const char *text) {
 
 const char *sender_word_join(const char *binding, const char *word,
                              char buffer[SLOTSHARE_BINDING_MAX + 1]) {
-    char sender[1024];
+    char sender[1024]; /* a longer one is cut */
     size_t length = 0;
     if (word == NULL) {
         return binding;
@@ -22,7 +24,7 @@ const char *sender_word_join(const char *binding, const char *word,
 
     while (*word != '\0' && length < sizeof sender - 1) {
         if (is_escape(word)) {
-            const long byte = strtol((const char[]){word[2], word[3], '\0'}, NULL, 16);
+            const long byte = strtol((const char[]){word[2], word[3], '\0'}, NULL, 16); /* NN */
             sender[length] = (char)(byte != 0 ? byte : ' '); /* a NUL would cut the name short */
             word += strlen("\\xNN");
         } else {

@@ -1,6 +1,11 @@
 /* SPDX-License-Identifier: MIT */
-/* Ask the kernel about TCP connections: any of this network namespace by its two ends (sock_diag),
- * or those of this process by their descriptors. */
+/* Ask the kernel about TCP connections, in two ways.
+ *
+ * A holder of slots often has no descriptor of the connection that uses a slot, but knows its two
+ * ends, as in "192.0.2.1 40000 198.51.100.7 25". With those, sock_diag(7) returns the TCP state of
+ * any connection in this network namespace.
+ *
+ * Code that runs inside a mail server can instead search the descriptors of its own process. */
 #include "tools/adapters/lib/tcp_state.h"
 
 #include <arpa/inet.h>
@@ -16,7 +21,10 @@
 #include "shm/system/ip.h"
 #include "shm/system/sock_diag.h"
 
-/* Read "ADDRESS PORT". @return its length; 0: another format */
+#define ALL_STATES (~0U) /* a mask with one bit for each TCP state */
+
+/* Read "ADDRESS PORT" at the beginning of the text. Both results are in network order.
+ * @return the number of characters that were read; 0: the text has another format */
 static size_t parse_endpoint(const char *text, int family, void *address, in_port_t *port) {
     char word[INET6_ADDRSTRLEN]; /* 45 characters and a NUL, as in the format below */
     char digits[sizeof "65535"];
@@ -47,7 +55,8 @@ bool connection_parse_endpoints(struct connection_ends *out, const char *text) {
     return local_length > 0 && remote_length > 0 && text[remote_length] == '\0';
 }
 
-/* If the connection does not exist, the kernel may return a listening socket instead. */
+/* Callback of sock_diag_query(): store the state in the int at `state`. If the connection does not
+ * exist, the kernel may return a listening socket instead. */
 static bool store_tcp_state(const struct inet_diag_msg *found, void *state) {
     *(int *)state = found->idiag_state != TCP_LISTEN ? found->idiag_state : TCP_STATE_GONE;
     return true;
@@ -56,14 +65,14 @@ static bool store_tcp_state(const struct inet_diag_msg *found, void *state) {
 int connection_tcp_state(const struct connection_ends *ends) {
     int state = TCP_STATE_GONE;
     const struct inet_diag_req_v2 wanted = {
-        .sdiag_family = (uint8_t)ends->family, .idiag_states = ~0U, .id = ends->id};
+        .sdiag_family = (uint8_t)ends->family, .idiag_states = ALL_STATES, .id = ends->id};
 
     if (ends->family == AF_UNSPEC) {
         return state;
     }
 
     /* ENOENT only means that there is no such connection. */
-    if (!sock_diag_query(&wanted, false, store_tcp_state, &state) && errno != ENOENT) {
+    if (!sock_diag_query(&wanted, /* all = */ false, store_tcp_state, &state) && errno != ENOENT) {
         return TCP_STATE_UNKNOWN;
     }
     return state;
@@ -86,30 +95,36 @@ enum connection_state connection_state(const struct connection_ends *ends) {
 }
 
 bool process_has_connection_to(const char *remote) {
-    enum { DESCRIPTORS = 1024 }; /* a mail server that asks this has fewer */
+    enum { DESCRIPTORS_MAX = 1024 }; /* a mail server that asks this has fewer */
     const int family = ip_family(remote);
     struct in6_addr address;
     in_port_t port;
     const bool is_valid = parse_endpoint(remote, family, &address, &port) > 0;
 
-    /* A slot may be unused while this runs, so one poll() finds the open descriptors, instead of a
-     * call for each. If it fails, all count as open. */
-    struct pollfd all[DESCRIPTORS];
-    for (int fd = 0; fd < DESCRIPTORS; fd++) {
-        all[fd] = (struct pollfd){.fd = fd};
+    /* A slot may lie unused while this runs, so it must be quick. One poll() finds the open
+     * descriptors, instead of a system call for each. If it fails, all count as open. */
+    struct pollfd polled[DESCRIPTORS_MAX];
+    for (int fd = 0; fd < DESCRIPTORS_MAX; fd++) {
+        polled[fd] = (struct pollfd){.fd = fd};
     }
-    (void)poll(all, DESCRIPTORS, 0);
+    (void)poll(polled, DESCRIPTORS_MAX, 0);
 
-    bool found = false;
-    for (int fd = 0; is_valid && !found && fd < DESCRIPTORS; fd++) {
+    if (!is_valid) {
+        return false;
+    }
+
+    for (int fd = 0; fd < DESCRIPTORS_MAX; fd++) {
         struct sockaddr_in6 peer = {0}; /* IPv4 has the family and the port at the same places */
         socklen_t size = sizeof peer;
-        if (all[fd].revents == POLLNVAL || getpeername(fd, (struct sockaddr *)&peer, &size) != 0) {
+        if (polled[fd].revents == POLLNVAL ||
+            getpeername(fd, (struct sockaddr *)&peer, &size) != 0) {
             continue;
         }
 
-        found = peer.sin6_family == family && peer.sin6_port == port &&
-                memcmp(ip_bytes((struct sockaddr *)&peer), &address, ip_size(family)) == 0;
+        if (peer.sin6_family == family && peer.sin6_port == port &&
+            memcmp(ip_bytes((struct sockaddr *)&peer), &address, ip_size(family)) == 0) {
+            return true;
+        }
     }
-    return found;
+    return false;
 }

@@ -1,36 +1,50 @@
 /* SPDX-License-Identifier: MIT */
-/* Keep the sums of what this process has reserved in each rate limit. booking.h explains
- * reservations. */
+/* Keep the sums of what this process has reserved in each rate limit.
+ *
+ * A *booking* is the reservation of one message, which has a slot but has not been counted yet. It
+ * has one *part* for each limit that counts messages or recipients. A `struct bound` is a snapshot
+ * of such a limit. Another message fits if the limit's share, less what is in use, covers its cost
+ * and the sum of the reservations.
+ *
+ * Each sum always equals the costs of the parts in its bucket. So a booking is taken out of the
+ * sums before it changes, and is added again afterwards. */
 #include "tools/adapters/lib/service/booking.h"
 
 #include <stddef.h>
 
-/* The sum of all reservations for each limit, by its hash. A collision only makes a message wait
- * until another one has been counted. */
+/* The sum of all reservations for each limit, in a bucket that the hash of its name selects. A
+ * collision only makes a message wait until another one has been counted. */
 enum { BUCKETS = 8192 };
-static int64_t reserved[BUCKETS];
+static int64_t reserved_sums[BUCKETS];
 
-static int64_t reservations; /* the number of bookings that are reserved */
+static int64_t reserved_bookings; /* the number of bookings that are reserved */
 
-/* sign: 1 adds the booking to the sums, and -1 takes it out */
-static void adjust_reserved_totals(const struct booking *booking, int64_t sign) {
+enum { ADD_TO_SUMS = 1, TAKE_FROM_SUMS = -1 };
+
+static uint64_t bucket_of(const struct bound *bound) {
+    return bound->id % BUCKETS;
+}
+
+/* @param sign  ADD_TO_SUMS or TAKE_FROM_SUMS */
+static void adjust_sums(const struct booking *booking, int64_t sign) {
     const int64_t bookings = booking_is_reserved(booking) ? 1 : 0;
-    reservations += sign * bookings;
+    reserved_bookings += sign * bookings;
 
     for (unsigned i = 0; i < booking->count; i++) {
         const struct booked *part = &booking->part[i];
         const unsigned cost = part->counts_recipients ? booking->recipients : 1;
-        reserved[part->bucket] += sign * cost;
+        reserved_sums[part->bucket] += sign * cost;
     }
 }
 
+/* Has the booking, which can be NULL, already reserved its message in this limit? */
 static bool booking_covers_limit(const struct booking *booking, const struct bound *bound) {
     if (booking == NULL) {
         return false;
     }
 
     for (unsigned i = 0; i < booking->count; i++) {
-        if (booking->part[i].bucket == bound->id % BUCKETS) {
+        if (booking->part[i].bucket == bucket_of(bound)) {
             return true;
         }
     }
@@ -43,7 +57,7 @@ const struct bound *booking_find_exhausted_limit(const struct booking *own,
     for (unsigned i = 0; i < limits->count; i++) {
         const struct bound *bound = &limits->bound[i];
         const int64_t needed =
-            reserved[bound->id % BUCKETS] + bound_cost_of_message(bound, recipients);
+            reserved_sums[bucket_of(bound)] + bound_cost_of_message(bound, recipients);
 
         if (!bound_counts_messages(bound) || booking_covers_limit(own, bound)) {
             continue;
@@ -56,18 +70,18 @@ const struct bound *booking_find_exhausted_limit(const struct booking *own,
 }
 
 int booking_reserved_in(const struct bound *bound) {
-    return bound_counts_messages(bound) ? (int)reserved[bound->id % BUCKETS] : 0;
+    return bound_counts_messages(bound) ? (int)reserved_sums[bucket_of(bound)] : 0;
 }
 
 void booking_add_to_view(struct bound *bound, unsigned recipients) {
-    const int taken = booking_reserved_in(bound);
-    if (!bound->admits || taken <= 0 || bound_is_pace(bound)) {
+    const int reserved = booking_reserved_in(bound);
+    if (!bound->admits || reserved <= 0 || bound_is_pace(bound)) {
         return;
     }
 
-    if (taken + bound_cost_of_message(bound, recipients) > bound->share - bound->in_use) {
+    if (reserved + bound_cost_of_message(bound, recipients) > bound->share - bound->in_use) {
         bound->admits = false;
-        bound->reserved = taken;
+        bound->reserved = reserved;
         bound->retry_ms = bound->window_ms;
     }
 }
@@ -82,12 +96,12 @@ void booking_reserve(struct booking *booking, const struct limits_view *limits,
         const struct bound *bound = &limits->bound[i];
         if (bound_counts_messages(bound)) {
             booking->part[booking->count++] =
-                (struct booked){.bucket = (uint16_t)(bound->id % BUCKETS),
+                (struct booked){.bucket = (uint16_t)bucket_of(bound),
                                 .counts_recipients = bound->unit == SLOTSHARE_UNIT_RECIPIENTS,
                                 .counts_accepted = bound_counts_accepted(bound)};
         }
     }
-    adjust_reserved_totals(booking, 1);
+    adjust_sums(booking, ADD_TO_SUMS);
 }
 
 void booking_keep_quotas(struct booking *booking) {
@@ -101,15 +115,15 @@ void booking_keep_quotas(struct booking *booking) {
     booking_cancel(booking);
     if (kept.count > 0) {
         *booking = kept;
-        adjust_reserved_totals(booking, 1);
+        adjust_sums(booking, ADD_TO_SUMS);
     }
 }
 
 void booking_cancel(struct booking *booking) {
-    adjust_reserved_totals(booking, -1);
+    adjust_sums(booking, TAKE_FROM_SUMS);
     *booking = (struct booking){0};
 }
 
 int64_t booking_count(void) {
-    return reservations;
+    return reserved_bookings;
 }

@@ -26,10 +26,11 @@
 struct booking {
     uint64_t key;        /**< the message_key of its limits */
     unsigned recipients; /**< the recipients of the message; 0: nothing is reserved */
-    unsigned count;
+    unsigned count;      /**< the entries of `part`, one for each limit */
     struct booked {
-        uint16_t bucket; /**< where the reservations of its limit are added up */
-        bool counts_recipients, counts_accepted;
+        uint16_t bucket;        /**< where the reservations of its limit are added up */
+        bool counts_recipients; /**< the limit counts recipients, and not messages */
+        bool counts_accepted;   /**< the limit counts only mail that a receiver has accepted */
     } part[SLOTSHARE_LIMITS_MAX];
 };
 
@@ -43,8 +44,8 @@ const struct bound *booking_find_exhausted_limit(const struct booking *own,
 /** Return how much of a limit this process has reserved. */
 int booking_reserved_in(const struct bound *bound);
 
-/** Let a snapshot of a limit refuse a message that only reservations keep out. Nobody knows when
- * those end, so its time becomes a whole window. */
+/** Change the snapshot of a limit so that it refuses a message which would fit without the
+ * reservations. Nobody knows when those end, so the time to retry becomes a whole window. */
 void booking_add_to_view(struct bound *bound, unsigned recipients);
 
 /** Reserve a message with at least one recipient, in place of what the booking has had. */

@@ -35,13 +35,17 @@ struct event_clock {
 /** Replace clock_ms() and epoll_wait(), before events_open(). */
 void events_use_clock(const struct event_clock *clock);
 
+/** Create the loop. @return false, and errno */
 bool events_open(void);
+
+/** Call the source's handler whenever the descriptor has one of these events of epoll.
+ * @return false, and errno */
 bool events_add(int fd, uint32_t events, struct event_source *source);
 
 /** Remove the descriptor, close it, and set it to -1. */
 void events_close(int *fd);
 
-/** Let the timer expire once, so long after `now`, instead of when it would have. */
+/** Let the timer expire once, `delay_ms` after `now`. If it is already set, this moves it. */
 void events_set_timer(struct event_timer *timer, int delay_ms);
 
 /** Wait for a descriptor, a timer or a signal. Handle the descriptors that are ready, and then the

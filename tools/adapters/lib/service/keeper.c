@@ -1,6 +1,13 @@
 /* SPDX-License-Identifier: MIT */
-/* Start and stop the keeper, the process that holds a service's slots after the service has ended,
- * and pass those slots through systemd's descriptor store. keeper.h explains both. */
+/* Keep a service's slots counted after the service has ended, while its clients' connections are
+ * still open. A slot lasts as long as any copy of the descriptor that it belongs to.
+ *
+ * One copy goes to the *keeper*, a child process of the service, which is the *holder* of the
+ * slots. A socket pair, the *lifeline*, connects the two, so that each notices when the other has
+ * ended.
+ *
+ * Another copy goes to systemd's descriptor store (sd_notify(3)), which passes it to the next
+ * instance of the service, in case both processes are killed. */
 #include "tools/adapters/lib/service/keeper.h"
 
 #include <errno.h>
@@ -21,33 +28,34 @@
 /* ---- the process ---- */
 
 pid_t keeper_fork(struct keeper *keeper) {
-    int ends[2]; /* of the lifeline: the holder's, and the keeper's */
+    enum { HOLDER_END, KEEPER_END };
+    int lifeline[2];
 
     keeper_stop(keeper);
-    if (socketpair(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0, ends) != 0) {
+    if (socketpair(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0, lifeline) != 0) {
         return -1;
     }
 
     const pid_t pid = fork();
-    const int error = errno;
+    const int saved_errno = errno;
     if (pid == 0) {
         (void)setsid();
         (void)prctl(PR_SET_NAME, "slotshare-keep");
         (void)signal(SIGTERM, SIG_DFL);
         (void)signal(SIGINT, SIG_DFL);
         (void)signal(SIGPIPE, SIG_IGN);
-        (void)close(ends[0]);
-        keeper->lifeline = ends[1];
+        (void)close(lifeline[HOLDER_END]);
+        keeper->lifeline = lifeline[KEEPER_END];
         return 0;
     }
 
-    (void)close(ends[1]);
+    (void)close(lifeline[KEEPER_END]);
     if (pid > 0) {
-        *keeper = (struct keeper){pid, ends[0]};
+        *keeper = (struct keeper){.pid = pid, .lifeline = lifeline[HOLDER_END]};
     } else {
-        (void)close(ends[0]);
+        (void)close(lifeline[HOLDER_END]);
     }
-    errno = error;
+    errno = saved_errno;
     return pid;
 }
 
@@ -62,7 +70,7 @@ bool keeper_wait_for_lifeline_close(const struct keeper *keeper, int timeout_ms)
 }
 
 bool keeper_is_running(const struct keeper *keeper) {
-    return keeper->pid > 0 && !keeper_wait_for_lifeline_close(keeper, 0);
+    return keeper->pid > 0 && !keeper_wait_for_lifeline_close(keeper, /* timeout_ms = */ 0);
 }
 
 void keeper_detach(struct keeper *keeper) {
@@ -96,46 +104,46 @@ static void close_fd_range(int first, int last) {
 
 void close_other_descriptors(const int *kept, size_t count) {
     /* `kept` is not sorted. Find the next higher one each time, and close the gap below it. */
-    for (int last = STDERR_FILENO; last < INT_MAX;) {
-        int next = INT_MAX;
+    for (int last_kept = STDERR_FILENO; last_kept < INT_MAX;) {
+        int next_kept = INT_MAX;
         for (size_t i = 0; i < count; i++) {
-            if (kept[i] > last && kept[i] < next) {
-                next = kept[i];
+            if (kept[i] > last_kept && kept[i] < next_kept) {
+                next_kept = kept[i];
             }
         }
 
-        close_fd_range(last + 1, next - 1);
-        last = next;
+        close_fd_range(last_kept + 1, next_kept - 1);
+        last_kept = next_kept;
     }
 }
 
 void redirect_stdio_to_null(void) {
-    const int null = open("/dev/null", O_RDWR | O_CLOEXEC);
+    const int null_fd = open("/dev/null", O_RDWR | O_CLOEXEC);
     for (int fd = STDIN_FILENO; fd <= STDERR_FILENO; fd++) {
-        (void)dup2(null, fd);
+        (void)dup2(null_fd, fd);
     }
-    (void)close(null);
+    (void)close(null_fd);
 }
 
 /* ---- systemd's descriptor store ---- */
 
-#define STORED_NAME "slots"
+#define STORED_NAME "slots" /* the name of our one descriptor in the store */
 
 void fd_store_replace(int fd) {
-    notify_systemd_blocking("FDSTOREREMOVE=1\nFDNAME=" STORED_NAME, -1);
+    notify_systemd_blocking("FDSTOREREMOVE=1\nFDNAME=" STORED_NAME, /* fd = */ -1);
     if (fd >= 0) {
         notify_systemd_blocking("FDSTORE=1\nFDPOLL=0\nFDNAME=" STORED_NAME, fd);
     }
 }
 
 int fd_store_inherit(void) {
-    enum { FIRST_PASSED = 3 }; /* sd_listen_fds(3) */
+    enum { FIRST_PASSED = 3 }; /* SD_LISTEN_FDS_START in sd_listen_fds(3) */
     const char *pid = getenv("LISTEN_PID");
     const char *names = getenv("LISTEN_FDNAMES");
 
     const bool is_for_this_process = pid != NULL && strtol(pid, NULL, 10) == getpid();
     const bool is_passed = is_for_this_process && names != NULL && strcmp(names, STORED_NAME) == 0;
-    (void)unsetenv("LISTEN_PID"); /* this process can start itself again */
+    (void)unsetenv("LISTEN_PID"); /* this process can execute itself again */
 
     if (!is_passed || fcntl(FIRST_PASSED, F_SETFD, FD_CLOEXEC) != 0) {
         return -1;

@@ -21,28 +21,29 @@ struct receipt {
     struct counted counted;
 };
 
-/** Get the receipt for the message that was just counted. What it has had before stays counted. */
+/** Get the receipt for the message that was just counted. If the receipt was open, its earlier
+ * message stays counted. */
 void receipt_open(struct receipt *receipt, slotshare *handle);
 
-/** Close it, and leave everything counted. */
+/** Close the receipt, and leave everything counted. */
 void receipt_close(struct receipt *receipt);
 
 /** In place of a hash that identifies mail: refund its sender at once, or not at all. */
 enum { REFUND_SENDER_NOW, REFUND_SENDER_NEVER };
 
-/** Close it, and refund all but `kept` recipients, and the message if none is kept.
- * @param mail  identifies it for receipts_note_retry() */
-void receipt_refund(struct receipt *receipt, slotshare *handle, unsigned kept, uint64_t mail);
+/** Close the receipt, and refund all but `kept` recipients, and the message if none is kept.
+ * @param mail_hash  identifies the mail for receipts_note_retry(); or a REFUND_SENDER_* constant */
+void receipt_refund(struct receipt *receipt, slotshare *handle, unsigned kept, uint64_t mail_hash);
 
 /** Would receipts_note_retry() refund something? */
-bool receipts_await_retry(uint64_t mail);
+bool receipts_await_retry(uint64_t mail_hash);
 
 /** This mail is about to be counted again, so refund its sender. */
-void receipts_note_retry(slotshare *handle, uint64_t mail);
+void receipts_note_retry(slotshare *handle, uint64_t mail_hash);
 
 /** Refund all senders now, because this process is about to end. */
 void receipts_refund_postponed(slotshare *handle);
 
-/** Call it at least once a second. It refunds all senders of a drained host, before the bridge
+/** Call this at least once a second. It refunds all senders of a drained host, before the bridge
  * hands their usage over to another member. */
 void receipts_tick(slotshare *handle, int64_t now_ms);

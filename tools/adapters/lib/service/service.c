@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* The log of a service, its last warning, and its limit on open files. */
+/* The log of a service, which is its standard error, and its limit on open files.
+ *
+ * A *warning* is a log line about a fault that an operator must fix. The last one is also kept for
+ * ten minutes, so that the service can put it into its report for monitors. */
 #include "tools/adapters/lib/service/service.h"
 
 #include <pthread.h>
@@ -15,7 +18,7 @@
 static struct {
     pthread_mutex_t lock;
     char text[SERVICE_WARNING_BYTES];
-    int64_t until; /* it is shown until this time of clock_ms() */
+    int64_t shown_until; /* in ms of clock_ms() */
 } warning = {.lock = PTHREAD_MUTEX_INITIALIZER};
 
 static void log_line(bool is_warning, const char *format, va_list arguments) {
@@ -29,7 +32,7 @@ static void log_line(bool is_warning, const char *format, va_list arguments) {
     if (is_warning) {
         (void)pthread_mutex_lock(&warning.lock);
         (void)snprintf(warning.text, sizeof warning.text, "%.*s", SERVICE_WARNING_BYTES - 1, line);
-        warning.until = clock_ms() + SHOWN_MS;
+        warning.shown_until = clock_ms() + SHOWN_MS;
         (void)pthread_mutex_unlock(&warning.lock);
     }
 }
@@ -37,28 +40,28 @@ static void log_line(bool is_warning, const char *format, va_list arguments) {
 void service_log(const char *format, ...) {
     va_list arguments;
     va_start(arguments, format);
-    log_line(false, format, arguments);
+    log_line(/* is_warning = */ false, format, arguments);
     va_end(arguments);
 }
 
 void service_warn(const char *format, ...) {
     va_list arguments;
     va_start(arguments, format);
-    log_line(true, format, arguments);
+    log_line(/* is_warning = */ true, format, arguments);
     va_end(arguments);
 }
 
-void service_end_warning(const char *start) {
+void service_end_warning(const char *prefix) {
     (void)pthread_mutex_lock(&warning.lock);
-    if (strncmp(warning.text, start, strlen(start)) == 0) {
-        warning.until = 0;
+    if (strncmp(warning.text, prefix, strlen(prefix)) == 0) {
+        warning.shown_until = 0;
     }
     (void)pthread_mutex_unlock(&warning.lock);
 }
 
 void service_recent_warning(char out[SERVICE_WARNING_BYTES]) {
     (void)pthread_mutex_lock(&warning.lock);
-    const bool is_recent = clock_ms() < warning.until;
+    const bool is_recent = clock_ms() < warning.shown_until;
     (void)snprintf(out, SERVICE_WARNING_BYTES, "%s", is_recent ? warning.text : "");
     (void)pthread_mutex_unlock(&warning.lock);
 }

@@ -18,9 +18,10 @@ enum { SERVICE_WARNING_BYTES = 400 };
 void service_warn(const char *format, ...) __attribute__((format(printf, 1, 2)));
 
 /** End the last warning, if it begins with this text. */
-void service_end_warning(const char *start);
+void service_end_warning(const char *prefix);
 
-/** Copy the last warning. Few say when their cause is gone, so it is "" after ten minutes. */
+/** Copy the last warning. It is "" after ten minutes, because for most warnings, no caller
+ * reports that the cause is gone. */
 void service_recent_warning(char out[SERVICE_WARNING_BYTES]);
 
 /** Allow as many descriptors as possible, because the usual limit is 1024. @return their number */

@@ -1,6 +1,13 @@
 /* SPDX-License-Identifier: MIT */
-/* Open a service's segment, check that it is still the current one, and close it. supervisor.h has
- * the states. */
+/* Open a service's segment, the shared memory with the counters, and notice when it becomes
+ * obsolete.
+ *
+ * The service calls supervisor_open_or_check_segment() from its loop. While the supervisor is
+ * *closed*, that tries to open the segment. While it is *serving*, that checks whether another
+ * version of slotshare needs a new segment, which the library reports as SLOTSHARE_EBUSY. The
+ * segment is then *retiring*: it gives no more slots, and stays open until the service closes it.
+ *
+ * The callbacks of struct supervisor_policy do what differs between services. */
 #include "tools/adapters/lib/service/supervisor.h"
 
 #include <stdio.h>
@@ -8,7 +15,8 @@
 
 #include "tools/lib/safe_call.h"
 
-/* error: the library's message; "": none */
+/* Store the result and its reason, and notify the service if the reason has changed.
+ * @param error  the library's message; "": none */
 static void record_segment_state(struct supervisor *self, int result, const char *error,
                                  int64_t now) {
     char reason[sizeof self->reason] = "";
@@ -27,6 +35,8 @@ static void record_segment_state(struct supervisor *self, int result, const char
     }
 }
 
+/* Open the segment and its wait queue, and let the service watch the queue. After a failure, close
+ * both again, unless the service holds slots in the segment. */
 static void open_segment(struct supervisor *self, int64_t now) {
     const struct supervisor_policy *policy = self->policy;
     char error[sizeof self->reason] = "";
@@ -52,7 +62,8 @@ static void open_segment(struct supervisor *self, int64_t now) {
     }
 }
 
-static void check_segment_is_current(struct supervisor *self, int64_t now) {
+/* Begin to retire if another version needs a new segment, and serve again if it no longer does. */
+static void retire_or_resume(struct supervisor *self, int64_t now) {
     char error[sizeof self->reason] = "";
     if (slotshare_trouble(self->handle, error, sizeof error) == SLOTSHARE_EBUSY) {
         record_segment_state(self, SLOTSHARE_EBUSY, error, now);
@@ -76,7 +87,7 @@ bool supervisor_open_or_check_segment(struct supervisor *self, int64_t now) {
         open_segment(self, now);
     }
     if (self->handle != NULL && needs_check(self, policy)) {
-        check_segment_is_current(self, now);
+        retire_or_resume(self, now);
     }
 
     const int pause_ms = self->handle == NULL ? policy->open_every_ms : policy->check_every_ms;

@@ -21,8 +21,9 @@ struct supervisor;
 
 /** What differs between services. Only `open` and `watch` must be set. */
 struct supervisor_policy {
-    int open_every_ms, check_every_ms;
-    bool resumes; /**< serve again if the other version no longer asks for a new segment */
+    int open_every_ms;  /**< the pause between attempts to open the segment */
+    int check_every_ms; /**< the pause between checks of an open segment */
+    bool resumes;       /**< serve again if the other version no longer asks for a new segment */
     /** @return as slotshare_open(), with its message in `error` */
     int (*open)(struct supervisor *self, slotshare **out, char *error, size_t size);
     /** The segment is open, and the queue has no thread yet, so a keeper can be forked. */
@@ -42,7 +43,7 @@ struct supervisor {
     int result; /**< SLOTSHARE_OK: the segment gives slots */
     /** Why the segment gives no slots, in one line, unless `result` is SLOTSHARE_OK. */
     char reason[768];
-    uint64_t generation; /**< changes with each attempt to open, and so tells segments apart */
+    uint64_t generation; /**< changes with each attempt to open, and so distinguishes segments */
     uint32_t uses;       /**< slots that the service must not lose if opening fails halfway */
     int64_t opened_at;   /**< time of the last attempt to open, in ms */
     int64_t failed_at;   /**< when `result` was last set, in ms */
