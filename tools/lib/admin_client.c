@@ -1,6 +1,13 @@
 /* SPDX-License-Identifier: MIT */
-/* The client of the bridge's admin socket: send one question as a line of JSON, read one answer,
- * and tell the operator what to do if there is none. */
+/* The client of the bridge's admin socket, with which commands ask the bridge of this host.
+ *
+ * Each connection carries one question and one answer, both as a JSON object. The question ends
+ * with a newline. In both, the member "slotshare" is the version of the protocol:
+ *
+ *     {"command":"status","slotshare":1}
+ *     {"slotshare":1,"ok":true,...}
+ *
+ * If no answer comes, the error message says what the operator can do about that. */
 #include "tools/lib/admin_client.h"
 
 #include <errno.h>
@@ -15,7 +22,10 @@
 #include "shm/monitor/status_file.h"
 #include "shm/util/text.h"
 
-enum { PROTOCOL_VERSION = 1, ANSWER_MAX = 4 * 1024 * 1024 };
+enum { PROTOCOL_VERSION = 1, ANSWER_BYTES_MAX = 4 * 1024 * 1024 };
+
+/* What a callback of json_load_callback() returns after a failure. */
+#define RECEIVE_FAILED ((size_t)-1)
 
 void bridge_socket_path(char out[BRIDGE_PATH_MAX], const char *name, const char *directory) {
     if (directory == NULL || *directory == '\0') {
@@ -37,8 +47,8 @@ void bridge_socket_path(char out[BRIDGE_PATH_MAX], const char *name, const char 
 /* The connection to a bridge. */
 struct stream {
     int fd;
-    size_t received;
-    int error; /* an errno, if the connection has failed */
+    size_t received; /* the bytes of the answer so far */
+    int error;       /* an errno, if the connection has failed */
 };
 
 /* Connect. No later step waits longer than the time-out either. @return false: errno says why */
@@ -59,13 +69,14 @@ static bool connect_to_admin_socket(struct stream *stream, const char *path, int
     return connect(stream->fd, (const struct sockaddr *)&address, sizeof address) == 0;
 }
 
-/* Send a part of the question, for jansson. */
+/* Callback of jansson: send a part of the question. @return 0, or -1 after a failure */
 static int send_json_chunk(const char *bytes, size_t size, void *arg) {
     const struct stream *stream = arg;
     return send(stream->fd, bytes, size, MSG_NOSIGNAL) == (ssize_t)size ? 0 : -1;
 }
 
-/* Return an errno. @param count  the last result of recv(); positive: the answer is too long */
+/* Return the errno that says why an answer is incomplete.
+ * @param count  the last result of recv(), which is positive if the answer is too long */
 static int why_receiving_ended(ssize_t count) {
     if (count < 0) {
         return errno;
@@ -73,7 +84,8 @@ static int why_receiving_ended(ssize_t count) {
     return count == 0 ? ECONNRESET : EMSGSIZE;
 }
 
-/* Receive a part of the answer, for jansson. @return (size_t)-1: stream->error says why not */
+/* Callback of jansson: receive a part of the answer.
+ * @return the number of bytes; or RECEIVE_FAILED, and stream->error says why */
 static size_t receive_json_chunk(void *buffer, size_t size, void *arg) {
     struct stream *stream = arg;
     ssize_t count;
@@ -84,9 +96,9 @@ static size_t receive_json_chunk(void *buffer, size_t size, void *arg) {
     if (count > 0) {
         stream->received += (size_t)count;
     }
-    if (count <= 0 || stream->received > ANSWER_MAX) {
+    if (count <= 0 || stream->received > ANSWER_BYTES_MAX) {
         stream->error = why_receiving_ended(count);
-        return (size_t)-1;
+        return RECEIVE_FAILED;
     }
     return (size_t)count;
 }
@@ -96,9 +108,9 @@ static bool send_question(struct stream *stream, const json_t *question) {
            send_json_chunk("\n", 1, stream) == 0;
 }
 
-/* @return NULL: no valid answer, or stream->error says why there is none */
-static json_t *send_request_and_receive(struct stream *stream, const char *path, json_t *question,
-                                        int timeout_ms) {
+/* Connect, send the question, receive the answer, and close the connection.
+ * @return NULL: stream->error says why; if that is 0, the answer was no JSON */
+static json_t *exchange(struct stream *stream, const char *path, json_t *question, int timeout_ms) {
     json_t *answer = NULL;
 
     errno = ENOMEM; /* in case jansson fails, which sets no errno */
@@ -113,14 +125,14 @@ static json_t *send_request_and_receive(struct stream *stream, const char *path,
     return answer;
 }
 
-static const char *hint_for_errno(int why) {
-    if (why == ENOENT) {
+static const char *hint_for_errno(int error_number) {
+    if (error_number == ENOENT) {
         return "slotshare-bridge is not running, or uses another --name or --directory";
     }
-    if (why == EACCES || why == EPERM) {
+    if (error_number == EACCES || error_number == EPERM) {
         return "run this with sudo";
     }
-    if (why == EAGAIN || why == ECONNRESET) {
+    if (error_number == EAGAIN || error_number == ECONNRESET) {
         return "the bridge hangs, or is very busy; see its log";
     }
     return "the bridge that made it is not running: start slotshare-bridge; if it runs, its log "
@@ -128,7 +140,8 @@ static const char *hint_for_errno(int why) {
            "what it waits for";
 }
 
-static void explain_connection_error(char *error, size_t size, const char *path, int why) {
+/* Write one line that says why the bridge at `path` has not answered, and what to do. */
+static void explain_connection_error(char *error, size_t size, const char *path, int error_number) {
     /* A bridge that waits to start does not answer, but its status file says what it waits for. */
     json_t *status_file = status_file_read(path);
     const json_t *problem = json_array_get(json_object_get(status_file, "trouble"), 0);
@@ -140,15 +153,17 @@ static void explain_connection_error(char *error, size_t size, const char *path,
         return;
     }
 
-    const int shown = why == EAGAIN ? ETIMEDOUT : why; /* that is how a socket's time-out ends */
-    (void)snprintf(error, size, "%s: %s (%s)", path, hint_for_errno(why), strerror(shown));
+    /* A socket reports its time-out as EAGAIN. */
+    const int shown_number = error_number == EAGAIN ? ETIMEDOUT : error_number;
+    (void)snprintf(error, size, "%s: %s (%s)", path, hint_for_errno(error_number),
+                   strerror(shown_number));
 }
 
 enum bridge_result bridge_ask(const char *path, json_t *question, int timeout_ms, json_t **answer,
                               char *error, size_t error_size) {
     struct stream stream = {0};
     (void)json_object_set_new(question, "slotshare", json_integer(PROTOCOL_VERSION));
-    *answer = send_request_and_receive(&stream, path, question, timeout_ms);
+    *answer = exchange(&stream, path, question, timeout_ms);
     json_decref(question);
 
     if (field_number(*answer, "slotshare") == PROTOCOL_VERSION) {

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: MIT */
-/* Find the children of a process. Linux lists them separately for each of its threads. */
+/* Find the children of a process. Linux lists them separately for each of its threads, in the file
+ * /proc/PID/task/TID/children, as process IDs with blanks between them. */
 #include "tools/lib/children.h"
 
 #include <glob.h>

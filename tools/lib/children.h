@@ -4,6 +4,7 @@
 #include <stdbool.h>
 #include <sys/types.h>
 
-/** Add those of all its threads to a list with `*count` entries, as far as it has room.
+/** Append the children of all threads of a process to `list`, which has `*count` entries, and room
+ * for `capacity`. Further children are left out.
  * @return false: they are not known, because the process has ended or the kernel has no lists */
 bool add_children_of_process(pid_t pid, pid_t *list, size_t *count, size_t capacity);

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: MIT */
-/* Print texts that strangers may have chosen, without letting them control the terminal. */
+/* Print texts that strangers may have chosen, such as the replies of receivers. A control character
+ * in such a text could send commands to the operator's terminal, so each is printed as '?'. */
 #include "tools/lib/print.h"
 
 #include <limits.h>
@@ -12,7 +13,9 @@ enum { TEXT_SIZE = 2048, FORMATTED_SIZE = 4096 };
 
 void print_text(const char *text) {
     char line[TEXT_SIZE];
-    (void)text_truncate_to_width(line, sizeof line, text, (int)sizeof line, NULL);
+
+    /* Make a printable copy, with a width so large that only the buffer cuts it. */
+    (void)text_truncate_to_width(line, sizeof line, text, (int)sizeof line, /* more = */ NULL);
     fputs(line, stdout);
 }
 
@@ -36,5 +39,5 @@ void print_wrapped(int indent, const char *format, ...) {
     /* Wrap only on a terminal. */
     const int columns = terminal_width(stdout);
     const int width = columns > 0 ? columns : INT_MAX;
-    text_wrap(stdout, text_make_printable(text), width, 0, indent);
+    text_wrap(stdout, text_make_printable(text), width, /* first = */ 0, /* rest = */ indent);
 }
