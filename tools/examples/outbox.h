@@ -26,6 +26,20 @@ enum {
     DEFERRAL_MS = 1000, /* a real queue waits for minutes */
 };
 
+/* Codes of SMTP replies. The first digit of a code is its class. */
+enum {
+    NO_REPLY = 0,
+    REPLY_READY = 220,
+    REPLY_OK = 250,
+    REPLY_SEND_CONTENT = 354,
+    REPLY_FIRST_FAILURE = 400,
+};
+enum { CODE_DIGITS = 3, CLASS_SUCCESS = 2, CLASS_PERMANENT_FAILURE = 5 };
+
+static inline int reply_class(int code) {
+    return code / 100;
+}
+
 /* ---- the command line ---- */
 
 struct options {
@@ -109,20 +123,20 @@ static inline void read_options(int argc, char **argv, struct options *options) 
 
 struct outbox {
     const struct options *options;
-    unsigned worker;
-    unsigned messages;           /* that are left */
+    unsigned worker;             /* the number of its worker */
+    unsigned messages;           /* how many are left */
     long long queued_at, due_at; /* on now_ms() */
 
     /* The first message. */
     char id[40];
-    bool is_done[RECIPIENTS_MAX]; /* delivered or bounced */
+    bool is_done[RECIPIENTS_MAX]; /* for each recipient: it is delivered or bounced */
     unsigned batch_max;           /* recipients in one attempt */
 
     /* Its present attempt. */
     struct slotshare_mail mail;
     struct {
-        unsigned number;
-        int code; /* of the reply to its RCPT; 0: none yet */
+        unsigned number; /* the index of the recipient in `is_done` */
+        int code;        /* of the reply to its RCPT, or NO_REPLY */
     } batch[RECIPIENTS_MAX];
 };
 
@@ -159,7 +173,7 @@ static inline const struct slotshare_mail *outbox_next(struct outbox *box) {
     for (unsigned i = 0; i < box->options->recipients; i++) {
         if (!box->is_done[i] && mail.recipients < box->batch_max) {
             box->batch[mail.recipients].number = i;
-            box->batch[mail.recipients].code = 0;
+            box->batch[mail.recipients].code = NO_REPLY;
             mail.recipients++;
         }
     }
@@ -178,13 +192,15 @@ static inline void outbox_hold(struct outbox *box, const struct slotshare_hold *
     }
 }
 
-/* End the attempt with the code of its last reply; 0: there is none for the whole message. */
+/* End the attempt with the code of its last reply, or NO_REPLY if there is none for the whole
+ * message. A recipient whose RCPT was refused keeps the code of that reply. */
 static inline void outbox_settle(struct outbox *box, int code) {
     for (unsigned i = 0; i < box->mail.recipients; i++) {
-        const int verdict = box->batch[i].code >= 400 ? box->batch[i].code : code;
+        const int verdict = box->batch[i].code >= REPLY_FIRST_FAILURE ? box->batch[i].code : code;
         const char *fate = "deferred";
-        if (verdict / 100 == 2 || verdict / 100 == 5) {
-            fate = verdict / 100 == 2 ? "sent" : "bounced";
+        if (reply_class(verdict) == CLASS_SUCCESS ||
+            reply_class(verdict) == CLASS_PERMANENT_FAILURE) {
+            fate = reply_class(verdict) == CLASS_SUCCESS ? "sent" : "bounced";
             box->is_done[box->batch[i].number] = true;
         } else {
             box->due_at = now_ms() + DEFERRAL_MS;
@@ -192,6 +208,7 @@ static inline void outbox_settle(struct outbox *box, int code) {
         fprintf(stderr, "%s.%u: %s\n", box->id, box->batch[i].number, fate);
     }
 
+    /* Go on to the next message if no recipient is left. */
     for (unsigned i = 0; i < box->options->recipients; i++) {
         if (!box->is_done[i]) {
             return;

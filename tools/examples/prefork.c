@@ -3,6 +3,9 @@
  * A pre-forking SMTP sender under the limits of slotshare. Each worker process has one blocking
  * connection, and uses it for as many messages as it may.
  *
+ * A worker asks slotshare before it connects, before MAIL FROM and before DATA. It shows slotshare
+ * each reply, and the end of each connection. outbox.h stands in for the mail queue.
+ *
  *     cc -o prefork prefork.c $(pkg-config --cflags --libs slotshare)
  *     ./prefork -w 8 -n 10 example.org localhost 2525
  */
@@ -45,7 +48,7 @@ static int connect_to(const struct addrinfo *address) {
     }
 
     /* If this process is killed, reset the connection, so that it does not outlive its slot. */
-    const struct linger reset = {1, 0};
+    const struct linger reset = {1, 0}; /* on, with a time of 0 */
     setsockopt(fd, SOL_SOCKET, SO_LINGER, &reset, sizeof reset);
     set_timeout(fd, REPLY_WAIT_S);
 
@@ -73,30 +76,31 @@ static bool dial(struct worker *worker, const struct addrinfo *address) {
     return true;
 }
 
-/* Read a reply, and show it to slotshare. Return its code; 0: the connection is lost. */
+/* Read a reply, and show it to slotshare. Return its code, or NO_REPLY if the connection is lost.
+ */
 static int read_reply(struct worker *worker) {
     char line[4096];
     do {
-        if (fgets(line, sizeof line, worker->replies) == NULL || strlen(line) < 4) {
-            return 0;
+        if (fgets(line, sizeof line, worker->replies) == NULL || strlen(line) < CODE_DIGITS + 1) {
+            return NO_REPLY;
         }
         slotshare_smtp_reply(worker->smtp, line, strlen(line));
-    } while (line[3] == '-');
+    } while (line[CODE_DIGITS] == '-'); /* the reply has further lines */
 
     return (int)strtol(line, NULL, 10);
 }
 
-/* Send a command. Return the code of its reply; 0: the connection is lost. */
-static int say(struct worker *worker, const char *command) {
+/* Send a command. Return the code of its reply, or NO_REPLY if the connection is lost. */
+static int send_command(struct worker *worker, const char *command) {
     if (dprintf(worker->socket, "%s\r\n", command) < 0) {
-        return 0;
+        return NO_REPLY;
     }
     return read_reply(worker);
 }
 
 static void hang_up(struct worker *worker) {
     set_timeout(worker->socket, CLOSE_WAIT_S);
-    say(worker, "QUIT");
+    send_command(worker, "QUIT");
 
     /* The receiver counts the connection until it has closed its side, so wait for that. */
     shutdown(worker->socket, SHUT_WR);
@@ -107,13 +111,14 @@ static void hang_up(struct worker *worker) {
 /* ---- SMTP ---- */
 
 static bool greet(struct worker *worker) {
-    if (read_reply(worker) != 220) {
+    if (read_reply(worker) != REPLY_READY) {
         return false;
     }
-    return say(worker, "EHLO " HELO_NAME) == 250;
+    return send_command(worker, "EHLO " HELO_NAME) == REPLY_OK;
 }
 
-/* Return how many recipients the receiver has accepted. */
+/* Send RCPT TO for each recipient. Return how many were accepted, or 0 if the connection is lost.
+ */
 static unsigned name_recipients(struct worker *worker) {
     struct outbox *box = &worker->box;
     unsigned accepted = 0;
@@ -123,11 +128,11 @@ static unsigned name_recipients(struct worker *worker) {
         snprintf(command, sizeof command, "RCPT TO:<%s.%u@%s>", box->id, box->batch[i].number,
                  box->mail.domain);
 
-        box->batch[i].code = say(worker, command);
-        if (box->batch[i].code == 0) {
+        box->batch[i].code = send_command(worker, command);
+        if (box->batch[i].code == NO_REPLY) {
             return 0;
         }
-        if (box->batch[i].code / 100 == 2) {
+        if (reply_class(box->batch[i].code) == CLASS_SUCCESS) {
             accepted++;
         }
     }
@@ -142,15 +147,15 @@ static bool send_message(struct worker *worker) {
         outbox_hold(box, slotshare_smtp_why(worker->smtp));
         return false;
     }
-    int code = say(worker, "MAIL FROM:<" RETURN_PATH ">");
-    if (code != 250) {
+    int code = send_command(worker, "MAIL FROM:<" RETURN_PATH ">");
+    if (code != REPLY_OK) {
         outbox_settle(box, code);
         return false;
     }
 
     const unsigned accepted = name_recipients(worker);
     if (accepted == 0) {
-        outbox_settle(box, 0);
+        outbox_settle(box, NO_REPLY);
         return false;
     }
 
@@ -158,19 +163,20 @@ static bool send_message(struct worker *worker) {
         outbox_hold(box, slotshare_smtp_why(worker->smtp));
         return false;
     }
-    code = say(worker, "DATA");
-    if (code == 354) {
-        code = say(worker, CONTENT ".");
+    code = send_command(worker, "DATA");
+    if (code == REPLY_SEND_CONTENT) {
+        code = send_command(worker, CONTENT ".");
     }
 
     outbox_settle(box, code);
-    return code == 250;
+    return code == REPLY_OK;
 }
 
+/* Greet the receiver, and send messages for as long as some are due and all succeed. */
 static void converse(struct worker *worker) {
     bool is_usable = greet(worker);
     if (!is_usable) {
-        outbox_settle(&worker->box, 0);
+        outbox_settle(&worker->box, NO_REPLY);
     }
 
     while (is_usable && outbox_has_due_mail(&worker->box)) {
@@ -190,7 +196,7 @@ static void run_connection(struct worker *worker) {
         converse(worker);
         hang_up(worker);
     } else {
-        outbox_settle(box, 0);
+        outbox_settle(box, NO_REPLY);
     }
     slotshare_smtp_closed(worker->smtp);
 }

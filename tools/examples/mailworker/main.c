@@ -1,6 +1,13 @@
 /* SPDX-License-Identifier: MIT */
-/* mailworker: a small SMTP sender for tests, and an example for authors of mail servers. The parent
- * process starts the workers, forwards signals, and sums up the results. */
+/* mailworker: a small SMTP sender for tests, and an example for authors of mail servers.
+ *
+ * The parent starts the worker processes, and prints the totals when they have ended. Each worker
+ * has one thread for each of its connections. A thread repeatedly chooses a destination, and
+ * delivers messages to it in one session. The code that acquires slots is in session.c.
+ *
+ * There is no real queue. All processes share a count of the messages that are left, and the other
+ * totals, in an anonymous mapping. A signal to the parent sets a flag there, which stops the
+ * workers. */
 #include <fcntl.h>
 #include <inttypes.h>
 #include <poll.h>
@@ -38,39 +45,40 @@ static struct options {
     const char *log;       /* file that gets one line per delivered message; NULL: none */
     struct session_options session;
     struct destination destination[DESTINATIONS_MAX];
-    unsigned destinations;
-    unsigned weights;               /* their sum */
-    int64_t messages;               /* to deliver in total */
-    int64_t deliver_ms;             /* duration */
-    int64_t processes, connections; /* connections of each process */
-    int64_t per_connection;         /* messages */
-    int64_t lifetime_ms;            /* an older connection takes no further message */
+    unsigned destinations; /* the entries of `destination` */
+    unsigned weight_sum;
+    int64_t messages;    /* the number to deliver in total */
+    int64_t duration_ms; /* the longest time to run */
+    int64_t processes;
+    int64_t connections; /* the threads of each process */
+    int64_t messages_per_connection;
+    int64_t lifetime_ms; /* an older connection takes no further message */
 } options = {
     .session = {.sender = "mailworker@mailworker.example", .wait_ms = 1000, .size = 1000},
     .messages = NO_LIMIT,
-    .deliver_ms = NO_LIMIT,
+    .duration_ms = NO_LIMIT,
     .processes = 1,
     .connections = 1,
-    .per_connection = 10,
+    .messages_per_connection = 10,
     .lifetime_ms = 10000,
 };
 
 /* Shared by all processes, so that the work of a killed process still counts. */
 static struct totals {
-    int64_t deadline;           /* on CLOCK_MONOTONIC, in milliseconds */
-    _Atomic int64_t left;       /* messages that are not delivered yet */
-    _Atomic uint64_t delivered; /* accepted by the other side (250) */
-    _Atomic uint64_t refused;   /* no slot in time */
-    _Atomic uint64_t failed;
-    _Atomic uint64_t connections;
-    _Atomic int stop; /* nonzero: finish the current message, then end */
+    int64_t deadline;             /* on CLOCK_MONOTONIC, in milliseconds */
+    _Atomic int64_t left;         /* messages that are neither delivered nor being tried */
+    _Atomic uint64_t delivered;   /* accepted by the other side (250) */
+    _Atomic uint64_t refused;     /* no slot in time */
+    _Atomic uint64_t failed;      /* attempts that have failed for another reason */
+    _Atomic uint64_t connections; /* sockets that were opened */
+    _Atomic int stop;             /* nonzero: finish the current message, then end */
 } * totals;
 
 /* ---- a process: its threads, each with one connection at a time ---- */
 
-static int log_fd = -1;     /* the file of --log */
-static _Atomic int printed; /* only the first failure is printed */
-static _Atomic int broken;  /* the segment is not usable any more */
+static int log_fd = -1;                 /* the file of --log */
+static _Atomic int has_printed_failure; /* only the first failure is printed */
+static _Atomic int broken;              /* nonzero: the segment is not usable any more */
 
 static bool is_running(void) {
     return !atomic_load(&totals->stop) && !atomic_load(&broken) && clock_ms() < totals->deadline;
@@ -83,7 +91,7 @@ static uint64_t random_number(void) {
 
 /* Choose a destination at random, in proportion to the weights. */
 static const struct destination *choose_destination(void) {
-    uint64_t ticket = random_number() % options.weights;
+    uint64_t ticket = random_number() % options.weight_sum;
     const struct destination *to = options.destination;
     while (ticket >= to->weight) {
         ticket -= to->weight;
@@ -101,6 +109,7 @@ static void record_delivery(const struct destination *to, const char *id) {
     }
 }
 
+/* Count a failed attempt, put its message back, and pause or stop as the failure requires. */
 static void record_failure(const struct session *session, enum session_result result) {
     enum { PAUSE_MS = 200 }; /* to limit the load on a failed server */
     const struct destination *to = session->to;
@@ -108,7 +117,7 @@ static void record_failure(const struct session *session, enum session_result re
     atomic_fetch_add(&totals->left, 1); /* the message goes back to the queue */
     atomic_fetch_add(result == SESSION_REFUSED ? &totals->refused : &totals->failed, 1);
 
-    if (result != SESSION_REFUSED && !atomic_exchange(&printed, 1)) {
+    if (result != SESSION_REFUSED && !atomic_exchange(&has_printed_failure, 1)) {
         fprintf(stderr, "mailworker: mail for %s by %s (%s:%u) failed: %s\n", to->domain, to->host,
                 to->address, to->port, session->error);
     }
@@ -116,16 +125,20 @@ static void record_failure(const struct session *session, enum session_result re
     if (result == SESSION_BROKEN) {
         atomic_store(&broken, 1);
     } else if (result == SESSION_FAILED || session->connections > 0) {
-        (void)poll(NULL, 0, PAUSE_MS); /* also if a limit for messages refused it */
+        /* A refusal after a connection was opened can come from a limit for messages. */
+        (void)poll(NULL, 0, PAUSE_MS);
     }
 }
 
-/* Deliver up to per_connection messages on one connection. @return false: no message is left */
+/* Deliver up to messages_per_connection messages on one connection.
+ * @return false: no message is left */
 static bool run_session(struct session *session) {
     /* The lifetime starts at the first delivery, after the wait for a slot. */
-    int64_t end = INT64_MAX;
+    int64_t lifetime_end = INT64_MAX;
 
-    for (int i = 0; i < options.per_connection && is_running() && clock_ms() < end; i++) {
+    for (int sent = 0;
+         sent < options.messages_per_connection && is_running() && clock_ms() < lifetime_end;
+         sent++) {
         char id[32]; /* unique across processes, threads and time */
 
         /* Take a message from those that all processes share, or undo that if none is left. */
@@ -145,22 +158,22 @@ static bool run_session(struct session *session) {
         if (slotshare_excess(options.session.segment, session->slot, NULL) == SLOTSHARE_EXCESS) {
             break; /* other hosts wait; the next session waits until it is this host's turn */
         }
-        if (i == 0) {
-            end = clock_ms() + options.lifetime_ms;
+        if (sent == 0) {
+            lifetime_end = clock_ms() + options.lifetime_ms;
         }
     }
     return true;
 }
 
 static void *run_thread(void *arg) {
-    bool has_messages = true;
-    while (has_messages && is_running()) {
+    bool goes_on = true;
+    while (goes_on && is_running()) {
         struct session session;
         if (session_begin(&session, &options.session, choose_destination())) {
-            has_messages = run_session(&session);
+            goes_on = run_session(&session);
         } else {
             fprintf(stderr, "mailworker: out of memory\n");
-            has_messages = false;
+            goes_on = false;
         }
 
         session_end(&session);
@@ -169,27 +182,29 @@ static void *run_thread(void *arg) {
     return arg;
 }
 
+/* Run the threads to their end.
+ * @return false: one could not be started, or the segment is broken */
 static bool run_threads(void) {
     pthread_t thread[CONNECTIONS_MAX];
-    int64_t running = 0;
+    int64_t started = 0;
 
-    while (running < options.connections &&
-           pthread_create(&thread[running], NULL, run_thread, NULL) == 0) {
-        running++;
+    while (started < options.connections &&
+           pthread_create(&thread[started], NULL, run_thread, NULL) == 0) {
+        started++;
     }
-    if (running < options.connections) {
-        fprintf(stderr, "mailworker: only %d of %d threads could be started\n", (int)running,
+    if (started < options.connections) {
+        fprintf(stderr, "mailworker: only %d of %d threads could be started\n", (int)started,
                 (int)options.connections);
     }
 
-    for (int64_t i = 0; i < running; i++) {
+    for (int64_t i = 0; i < started; i++) {
         pthread_join(thread[i], NULL);
     }
-    return running == options.connections && !atomic_load(&broken);
+    return started == options.connections && !atomic_load(&broken);
 }
 
 /* @return the process's exit status. */
-static int run_process(void) {
+static int run_worker(void) {
     char error[4096] = "";
     const struct slotshare_options open_options = {.size = sizeof open_options,
                                                    .directory = options.directory,
@@ -224,37 +239,40 @@ static void on_stop_signal(int signal) {
 
 /* Start a process. It ends with the parent, even if that is killed. Signals are for the parent.
  * Workers check totals->stop between two messages, so that none is interrupted. */
-static bool start_process(void) {
+static bool start_worker(void) {
     const pid_t parent = getpid();
     const pid_t pid = fork();
     if (pid == 0) {
         signal(SIGTERM, SIG_IGN);
         signal(SIGINT, SIG_IGN);
         prctl(PR_SET_PDEATHSIG, SIGKILL);
-        exit(getppid() == parent ? run_process() : 1); /* the parent may have died before prctl() */
+        exit(getppid() == parent ? run_worker() : 1); /* the parent may have died before prctl() */
     }
 
     if (pid < 0) {
         perror("mailworker: fork");
-        on_stop_signal(0);
+        on_stop_signal(0); /* stop the workers that have started */
     }
     return pid > 0;
 }
 
 /* Start the processes, wait for them, and print the totals. @return the exit status */
-static int run(void) {
+static int run_parent(void) {
     const int64_t start = clock_ms();
     bool failed = false;
     unsigned killed = 0;
     int status = 0;
 
     totals->left = options.messages;
-    totals->deadline = start + options.deliver_ms;
+    totals->deadline = start + options.duration_ms;
     signal(SIGTERM, on_stop_signal);
     signal(SIGINT, on_stop_signal);
 
-    for (int64_t i = 0; i < options.processes && !failed; i++) {
-        failed = !start_process();
+    for (int64_t i = 0; i < options.processes; i++) {
+        if (!start_worker()) {
+            failed = true;
+            break;
+        }
     }
 
     while (wait(&status) > 0) {
@@ -276,6 +294,8 @@ static int run(void) {
 /* ---- the command line ---- */
 
 #define AT(field) offsetof(struct options, field)
+/* Each row has: short form (0: none), kind, long form, argument, field, lowest and highest value,
+ * and the text for --help. */
 static const struct option_row option_rows[] = {
     {0, OPTION_TEXT, "binding", "NAME", AT(session.binding), 0, 0, "the sending identity"},
     {0, OPTION_TEXT, "source", "ADDRESS", AT(session.source), 0, 0,
@@ -284,14 +304,14 @@ static const struct option_row option_rows[] = {
      "envelope sender (default: mailworker@mailworker.example)"},
     {0, OPTION_NUMBER, "messages", "N", AT(messages), 1, 1000000000,
      "exit after N messages (default: no limit)"},
-    {0, OPTION_SECONDS, "seconds", "S", AT(deliver_ms), 1, 1000000000,
+    {0, OPTION_SECONDS, "seconds", "S", AT(duration_ms), 1, 1000000000,
      "exit after S seconds (default: no limit; SIGTERM works, too)"},
     {0, OPTION_NUMBER, "size", "BYTES", AT(session.size), 0, 100000000,
      "of a message's body (default: 1000)"},
     {0, OPTION_NUMBER, "processes", "N", AT(processes), 1, 1000, "worker processes (default: 1)"},
     {0, OPTION_NUMBER, "connections", "N", AT(connections), 1, CONNECTIONS_MAX,
      "simultaneous connections per process (default: 1)"},
-    {0, OPTION_NUMBER, "per-connection", "N", AT(per_connection), 1, 1000000,
+    {0, OPTION_NUMBER, "per-connection", "N", AT(messages_per_connection), 1, 1000000,
      "messages on one connection before it is closed (default: 10)"},
     {0, OPTION_NUMBER, "lifetime", "MS", AT(lifetime_ms), 1, 86400000,
      "maximum age of a connection (default: 10000): the cluster relies\n"
@@ -357,18 +377,18 @@ static bool read_destination(char *text) {
 
     const bool is_valid = read_number(colon + 1, UINT16_MAX, &to->port) &&
                           read_number(text != NULL ? text : "1", WEIGHT_MAX, &to->weight);
-    options.weights += to->weight;
+    options.weight_sum += to->weight;
     return is_valid;
 }
 
 int main(int argc, char **argv) {
     stdio_guard_open();
 
-    const int first = command_parse_or_exit(&command, argc, argv, &options);
-    if (options.session.binding == NULL || first == argc) {
+    const int first_operand = command_parse_or_exit(&command, argc, argv, &options);
+    if (options.session.binding == NULL || first_operand == argc) {
         return command_print_usage_error(&command, "--binding and a destination are needed");
     }
-    for (int i = first; i < argc; i++) {
+    for (int i = first_operand; i < argc; i++) {
         if (!read_destination(argv[i])) {
             return command_print_usage_error(
                 &command, "a destination is DOMAIN,MXHOST,ADDRESS:PORT[,WEIGHT]; at most 64");
@@ -380,5 +400,5 @@ int main(int argc, char **argv) {
         perror("mailworker: mmap");
         return 1;
     }
-    return run();
+    return run_parent();
 }

@@ -26,15 +26,15 @@
 enum {
     CONNECT_MS = 10000, /* time-out for the TCP connection, after the wait for a slot */
     SEND_MS = 60000,    /* time-out for a whole message */
-    TEXT_BYTES = 600,
-    REPLY_BYTES = 512,
-    CLOSE_MS = 2000, /* the longest wait for the receiver to close its side */
+    TEXT_BYTES = 600,   /* for a mailbox, or an option of libcurl with a host name */
+    REPLY_BYTES = 512,  /* the longest line of an SMTP reply */
+    CLOSE_MS = 2000,    /* the longest wait for the receiver to close its side */
 };
 
 /* Reset the connection when the socket is closed, by us or because this process was killed. The
  * slot is free from then on. By default the kernel would continue to send buffered data, for
  * minutes if the other side is slow. */
-static void reset_at_close(curl_socket_t socket, bool on) {
+static void set_reset_at_close(curl_socket_t socket, bool on) {
     const struct linger linger = {.l_onoff = on, .l_linger = 0};
     (void)setsockopt(socket, SOL_SOCKET, SO_LINGER, &linger, sizeof linger);
 }
@@ -61,25 +61,25 @@ static curl_socket_t open_socket(void *arg, curlsocktype purpose, struct curl_so
         return CURL_SOCKET_BAD;
     }
 
-    reset_at_close(session->socket, true);
+    set_reset_at_close(session->socket, /* on = */ true);
     session->connections++;
     return session->socket;
 }
 
 /* The receiver counts the connection until it has closed it, too. Wait for that, but not for long.
  */
-static void await_receiver(curl_socket_t socket) {
-    char rest[REPLY_BYTES];
+static void await_close_by_receiver(curl_socket_t socket) {
+    char discarded[REPLY_BYTES];
     struct pollfd readable = {.fd = socket, .events = POLLIN};
-    const int64_t end = clock_ms() + CLOSE_MS;
+    const int64_t deadline = clock_ms() + CLOSE_MS;
     (void)shutdown(socket, SHUT_WR);
 
     int64_t left_ms = CLOSE_MS;
     while (left_ms > 0 && poll(&readable, 1, (int)left_ms) > 0) {
-        if (recv(socket, rest, sizeof rest, MSG_DONTWAIT) <= 0) {
+        if (recv(socket, discarded, sizeof discarded, MSG_DONTWAIT) <= 0) {
             return; /* it has closed the connection */
         }
-        left_ms = end - clock_ms();
+        left_ms = deadline - clock_ms();
     }
 }
 
@@ -91,16 +91,16 @@ static int close_socket(void *arg, curl_socket_t socket) {
     /* After QUIT no data is left to send, so close normally. Data that is left after a failure can
      * be dropped. */
     if (ioctl(socket, SIOCOUTQ, &unsent) == 0 && unsent == 0) {
-        reset_at_close(socket, false);
-        await_receiver(socket);
+        set_reset_at_close(socket, /* on = */ false);
+        await_close_by_receiver(socket);
     }
 
     /* The slot of an older socket was released when the newest one was opened. */
-    const int failed = close(socket);
+    const int result = close(socket);
     if (socket == session->socket) {
         slotshare_release(session->options->segment, session->slot);
     }
-    return failed;
+    return result;
 }
 
 /* Callback of libcurl just before MAIL FROM: count the message, and wait for capacity if necessary.
@@ -126,8 +126,8 @@ static int begin_message(void *arg, char *remote, char *local, int remote_port, 
     return session->limit_result == SLOTSHARE_OK ? CURL_PREREQFUNC_OK : CURL_PREREQFUNC_ABORT;
 }
 
-/* Report each line of a reply that libcurl reads. */
-static size_t read_reply(char *line, size_t size, size_t count, void *arg) {
+/* Callback of libcurl for each line of a reply: report it to slotshare if it is a refusal. */
+static size_t report_reply_line(char *line, size_t size, size_t count, void *arg) {
     const struct session *session = arg;
     char reply[REPLY_BYTES];
     if (count > 0 && (line[0] == '4' || line[0] == '5')) {
@@ -137,7 +137,7 @@ static size_t read_reply(char *line, size_t size, size_t count, void *arg) {
     return size * count;
 }
 
-/* Set an option of `curl`, unless an earlier one has failed. */
+/* For session_begin(): set an option of its `curl`, unless its `error` shows an earlier failure. */
 #define SET(option, value)                                                                         \
     do {                                                                                           \
         if (error == CURLE_OK) {                                                                   \
@@ -150,18 +150,20 @@ bool session_begin(struct session *session, const struct session_options *option
     CURL *curl = curl_easy_init();
     char text[TEXT_BYTES];
 
-    /* Tell libcurl the address of the MX host, as in "edge.omniti.com:25:192.0.2.1". */
+    /* Give libcurl the address of the MX host, as in "edge.omniti.com:25:192.0.2.1". */
     snprintf(text, sizeof text, "%s:%u:%s", to->host, to->port, to->address);
-    *session = (struct session){.options = options,
-                                .to = to,
-                                .connection = {options->binding, to->domain, to->host},
-                                .curl = curl,
-                                .resolve = curl_slist_append(NULL, text)};
+    *session = (struct session){
+        .options = options,
+        .to = to,
+        .connection = {.binding = options->binding, .domain = to->domain, .host = to->host},
+        .curl = curl,
+        .resolve = curl_slist_append(NULL, text)};
     if (curl == NULL || session->resolve == NULL) {
         return false;
     }
 
     CURLcode error = CURLE_OK;
+    /* libcurl sends the path of the URL as the name in EHLO. */
     snprintf(text, sizeof text, "smtp://%s:%u/%s", to->host, to->port, "mailworker.example");
     SET(URL, text);
     SET(RESOLVE, session->resolve);
@@ -177,7 +179,7 @@ bool session_begin(struct session *session, const struct session_options *option
     SET(MAXCONNECTS, 1L);
     SET(MAIL_FROM, options->sender);
     SET(UPLOAD, 1L);
-    SET(HEADERFUNCTION, read_reply);
+    SET(HEADERFUNCTION, report_reply_line);
     SET(HEADERDATA, session);
     SET(NOSIGNAL, 1L); /* needed with threads */
     SET(NOPROXY, "*");
@@ -202,11 +204,11 @@ void session_end(struct session *session) {
 
 /* Write a message: headers, and a body with lines of 72 characters. @return NULL: out of memory */
 static FILE *write_message(const struct session *session, const char *id, const char *recipient) {
-    enum { HEAD_BYTES = 1200, LINE_LENGTH = 72, LINE_BYTES = LINE_LENGTH + 2 };
+    enum { HEADER_BYTES = 1200, LINE_LENGTH = 72, LINE_BYTES = LINE_LENGTH + sizeof "\r\n" - 1 };
     char date[64];
     struct tm tm;
     const time_t now = time(NULL);
-    FILE *message = fmemopen(NULL, (size_t)session->options->size + HEAD_BYTES, "w+");
+    FILE *message = fmemopen(NULL, (size_t)session->options->size + HEADER_BYTES, "w+");
     if (message == NULL) {
         return NULL;
     }
@@ -220,7 +222,7 @@ static FILE *write_message(const struct session *session, const char *id, const 
     for (int64_t i = 0; i < session->options->size; i++) {
         const int64_t column = i % LINE_BYTES;
         const int64_t which = column < LINE_LENGTH ? 0 : column - (LINE_LENGTH - 1);
-        putc("x\r\n"[which], message); /* a letter, or one of the two bytes that end a line */
+        putc("x\r\n"[which], message); /* 'x' within a line, and then its CR and LF */
     }
 
     rewind(message);
@@ -244,20 +246,20 @@ static enum session_result explain_failure(struct session *session, CURLcode res
 enum session_result session_send(struct session *session, const char *id) {
     char recipient[TEXT_BYTES];
     snprintf(recipient, sizeof recipient, "%s@%s", id, session->to->domain);
-    struct curl_slist *to = curl_slist_append(NULL, recipient);
+    struct curl_slist *recipients = curl_slist_append(NULL, recipient);
     FILE *message = write_message(session, id, recipient);
 
     CURLcode result = CURLE_OUT_OF_MEMORY;
     session->limit_result = SLOTSHARE_OK; /* unchanged if the open connection is reused */
     session->error[0] = '\0';
-    if (to != NULL && message != NULL) {
-        curl_easy_setopt(session->curl, CURLOPT_MAIL_RCPT, to);
+    if (recipients != NULL && message != NULL) {
+        curl_easy_setopt(session->curl, CURLOPT_MAIL_RCPT, recipients);
         curl_easy_setopt(session->curl, CURLOPT_READDATA, message);
         result = curl_easy_perform(session->curl);
         curl_easy_setopt(session->curl, CURLOPT_MAIL_RCPT, NULL);
     }
 
-    curl_slist_free_all(to);
+    curl_slist_free_all(recipients);
     if (message != NULL) {
         (void)fclose(message);
     }

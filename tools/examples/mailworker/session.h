@@ -41,9 +41,9 @@ struct session {
     const struct destination *to;
     struct slotshare_connection connection;
     CURL *curl;
-    struct curl_slist *resolve;
-    curl_socket_t socket; /**< the socket of the newest connection */
-    slotshare_slot slot;  /**< the slot that is held for `socket` */
+    struct curl_slist *resolve; /**< the MX host's address, for CURLOPT_RESOLVE */
+    curl_socket_t socket;       /**< the socket of the newest connection */
+    slotshare_slot slot;        /**< the slot that is held for `socket` */
     /** Connections opened so far; more than one if the other side closed one between messages. */
     unsigned connections;
     int limit_result; /**< result of the last slotshare_acquire() or slotshare_message() */
