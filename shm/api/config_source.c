@@ -1,7 +1,16 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Find the configuration from which a segment is to be created, and create the segment if there is
- * none, or replace it if it is from an earlier boot or version (config_source.h).
+ * Open a segment, and create it if there is none that can be used. On a single host, the first
+ * worker does that from a configuration file; in a cluster, the bridge supplies the
+ * configuration.
+ *
+ * config_source_open_segment() first maps the file at the segment's path without a lock, and
+ * classifies it (enum segment_state). If a new segment is needed, it takes LOCK_CREATE and looks
+ * again, because another process may have created one meanwhile. An old segment is replaced only
+ * if no process uses it.
+ *
+ * If no segment can be had, the result decides about the caller's mail: SLOTSHARE_ENOSEGMENT
+ * says that this host has no limits, so mail may go. After any other error, mail must wait.
  */
 #include "shm/api/config_source.h"
 
@@ -16,9 +25,12 @@
 #include "shm/segment/incompatible.h"
 #include "shm/segment/lock.h"
 
+enum { WAIT_REASON_BYTES = 256 }; /* for the members that a starting bridge waits for */
+
 /* ---- the whole file -------------------------------------------------------------------------- */
 
-/* Write all errors of a file, one per line. */
+/* Write the errors of a file into `error`, one per line, as far as they fit.
+ * @return SLOTSHARE_ECONFIG; SLOTSHARE_ESYSTEM: the list is empty for lack of memory */
 static int fail_with_conf_errors(const char *path, const struct conf_errors *errors,
                                  const struct error_text *error) {
     if (errors->count == 0) { /* out of memory even for the error */
@@ -28,7 +40,11 @@ static int fail_with_conf_errors(const char *path, const struct conf_errors *err
     }
 
     size_t used = 0;
-    for (size_t i = 0; i < errors->count && error->text != NULL && used + 1 < error->size; i++) {
+    for (size_t i = 0; i < errors->count; i++) {
+        if (error->text == NULL || used + 1 >= error->size) {
+            break;
+        }
+
         const char *separator = i > 0 ? "\n" : "";
         const int length =
             snprintf(error->text + used, error->size - used, "%s%s", separator, errors->line[i]);
@@ -58,34 +74,35 @@ int config_source_load_single_host(const char *path, struct conf **conf,
     return result;
 }
 
-#define INCOMPLETE "is empty, so it may just be being saved. If you want no limits, remove it"
+#define EMPTY_FILE_ADVICE                                                                          \
+    "is empty, so it may just be being saved. If you want no limits, remove it"
 
-/* As config_source_load_single_host(), for a new segment. */
-static int load_config_unless_truncated(const char *path, struct conf **conf,
-                                        const struct error_text *error) {
+/* As config_source_load_single_host(), but refuse an empty file, which an editor may be saving. */
+static int load_config_unless_empty(const char *path, struct conf **conf,
+                                    const struct error_text *error) {
     const int result = config_source_load_single_host(path, conf, error);
     if (result != SLOTSHARE_OK || !conf_is_empty(*conf, path)) {
         return result;
     }
 
-    error_set(error, "%s: " INCOMPLETE, path);
+    error_set(error, "%s: " EMPTY_FILE_ADVICE, path);
     return SLOTSHARE_ECONFIG;
 }
 
 /* ---- only the segment's location ------------------------------------------------------------- */
 
-int config_source_locate(const char *path, struct conf **place, bool *whole,
+int config_source_locate(const char *path, struct conf **location, bool *is_whole_file,
                          const struct error_text *error) {
     struct conf_errors errors = {0};
     struct stat status;
 
-    *whole = stat(path, &status) == 0 && !S_ISREG(status.st_mode);
-    if (*whole) {
-        return config_source_load_single_host(path, place, error);
+    *is_whole_file = stat(path, &status) == 0 && !S_ISREG(status.st_mode);
+    if (*is_whole_file) {
+        return config_source_load_single_host(path, location, error);
     }
 
     int result = SLOTSHARE_OK;
-    if (conf_load_location(path, place, &errors) != 0) {
+    if (conf_load_location(path, location, &errors) != 0) {
         result = fail_with_conf_errors(path, &errors, error);
     }
     conf_errors_free(&errors);
@@ -94,9 +111,10 @@ int config_source_locate(const char *path, struct conf **place, bool *whole,
 
 /* ---- no segment ------------------------------------------------------------------------------ */
 
-/* Return whether this file gives the host limits, or may do so.
- * @param advice  if so, gets what to do about the missing segment */
-static bool host_has_limits(const char *path, char *advice, size_t size) {
+/* Load a file to find out whether it gives this host limits. A file that is invalid or empty
+ * counts as one with limits, and a missing file does not.
+ * @param advice  gets what to do about the missing segment, if the result is true */
+static bool check_file_for_limits(const char *path, char *advice, size_t size) {
     static const struct conf no_limits;
     struct conf *conf = NULL;
     struct conf_errors errors = {0};
@@ -116,7 +134,7 @@ static bool host_has_limits(const char *path, char *advice, size_t size) {
         (void)snprintf(advice, size,
                        "%s has limits: name it as the config file to create the segment", path);
     } else if (conf_is_empty(conf, path)) {
-        (void)snprintf(advice, size, "%s " INCOMPLETE, path);
+        (void)snprintf(advice, size, "%s " EMPTY_FILE_ADVICE, path);
     } else {
         has_limits = false;
     }
@@ -126,15 +144,32 @@ static bool host_has_limits(const char *path, char *advice, size_t size) {
     return has_limits;
 }
 
-/* Return the result if there is no segment, and it cannot be created. It is SLOTSHARE_ENOSEGMENT
- * only if this host has no configuration with limits; otherwise mail must wait.
- * @param config  the file that the caller has named, or NULL
- * @param stale   there is one from before a reboot, so there were limits */
-static int fail_no_segment(const struct segment *segment, const char *config, bool stale,
+/* As check_file_for_limits(), for the files in which a host usually has its configuration. */
+static bool check_usual_files_for_limits(const struct segment *segment, char *advice, size_t size) {
+    for (size_t i = 0; i < CONF_USUAL_FILES; i++) {
+        const char *usual = conf_usual_file[i];
+        if (check_file_for_limits(usual, advice, size)) {
+            return true;
+        }
+
+        /* A process that has changed its root directory can reach the host's files only by relative
+         * paths, so also try the path without its first slash. */
+        if (segment->path[0] != '/' && check_file_for_limits(usual + 1, advice, size)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Report that there is no segment, and that none can be created.
+ * @param config    the file that the caller has named, or NULL
+ * @param is_stale  there is a segment from before a reboot, so this host had limits
+ * @return SLOTSHARE_ENOSEGMENT: this host has no limits; SLOTSHARE_EGONE: mail must wait */
+static int fail_no_segment(const struct segment *segment, const char *config, bool is_stale,
                            const struct error_text *error) {
     char advice[1024] = "In a cluster, start slotshare-bridge; on a single host, name the config "
                         "file to create it from";
-    char awaited[256];
+    char awaited[WAIT_REASON_BYTES];
 
     if (segment_read_wait_reason(segment, awaited, sizeof awaited)) {
         error_set(error,
@@ -144,35 +179,30 @@ static int fail_no_segment(const struct segment *segment, const char *config, bo
         return SLOTSHARE_EGONE;
     }
 
-    bool has_limits = config != NULL && host_has_limits(config, advice, sizeof advice);
-    for (size_t i = 0; !has_limits && i < CONF_USUAL_FILES; i++) {
-        const char *usual = conf_usual_file[i];
-
-        /* A process that has changed its root directory can reach the host's files only by relative
-         * paths, so also try the path without its first slash. */
-        has_limits = host_has_limits(usual, advice, sizeof advice) ||
-                     (segment->path[0] != '/' && host_has_limits(usual + 1, advice, sizeof advice));
+    bool has_limits = config != NULL && check_file_for_limits(config, advice, sizeof advice);
+    if (!has_limits) {
+        has_limits = check_usual_files_for_limits(segment, advice, sizeof advice);
     }
 
     error_set(error, "%s: %s. %s", segment->path,
-              stale ? "is from before the last boot of this host" : "there is no such segment",
+              is_stale ? "is from before the last boot of this host" : "there is no such segment",
               advice);
-    return has_limits || stale ? SLOTSHARE_EGONE : SLOTSHARE_ENOSEGMENT;
+    return has_limits || is_stale ? SLOTSHARE_EGONE : SLOTSHARE_ENOSEGMENT;
 }
 
 /* ---- creating -------------------------------------------------------------------------------- */
 
 /* What was found at the segment's path, and so what a new segment replaces. */
-enum state {
-    USABLE, /* or failed in a way that a new segment cannot mend */
+enum segment_state {
+    KEEP, /* usable, or mapping it has failed in a way that a new segment would not correct */
     MISSING,
     STALE,        /* from before the last boot */
     OTHER_LAYOUT, /* of another version of slotshare */
     OTHER_CONF,   /* the caller wants another configuration */
 };
 
-/* Return whether a configuration is in force, or pending. A segment that a bridge was about to
- * replace has none. */
+/* Return whether `conf` is in force or pending in the segment. A closed segment, which a bridge
+ * was about to replace, has no configuration. */
 static bool segment_has_config(const struct segment *segment, const struct conf *conf) {
     const uint64_t digest = conf_digest(conf);
     const struct ruleset rules = segment_rules(segment, NULL);
@@ -182,8 +212,8 @@ static bool segment_has_config(const struct segment *segment, const struct conf 
            (ruleset_summary(&rules).digest == digest || ruleset_summary(&pending).digest == digest);
 }
 
-static enum state classify_segment(const struct segment *segment,
-                                   const struct config_source *source, int map_result) {
+static enum segment_state classify_segment(const struct segment *segment,
+                                           const struct config_source *source, int map_result) {
     if (map_result == SLOTSHARE_ENOSEGMENT) {
         return MISSING;
     }
@@ -191,7 +221,7 @@ static enum state classify_segment(const struct segment *segment,
         return OTHER_LAYOUT;
     }
     if (map_result != SLOTSHARE_OK) {
-        return USABLE;
+        return KEEP;
     }
     if (segment_from_other_boot(segment)) {
         return STALE;
@@ -199,41 +229,45 @@ static enum state classify_segment(const struct segment *segment,
     if (source->replaces && !segment_has_config(segment, source->conf)) {
         return OTHER_CONF;
     }
-    return USABLE;
+    return KEEP;
 }
 
-/* Map what is there, and find out whether a new segment must replace it.
- * @return as segment_map(); with USABLE, that is final */
+/* Map the file at the segment's path, and find out whether a new segment must replace it.
+ * @return as segment_map(). It is the result of the whole opening if *state is KEEP */
 static int map_existing_segment(struct segment *segment, const struct config_source *source,
-                                bool read_only, enum state *state, const struct error_text *error) {
+                                bool read_only, enum segment_state *state,
+                                const struct error_text *error) {
     const int result = segment_map(segment, read_only, error);
 
     *state = classify_segment(segment, source, result);
     return result;
 }
 
-/* Find the configuration of a new segment on a single host. A segment of another version keeps its
- * limits until somebody reloads, as every segment does. After a reboot, a config file comes first.
- */
+/* Find the configuration of a new segment on a single host. The first of these is used:
+ *   1. that of an old segment of another version, because limits change only by a reload
+ *   2. the file `config`, if the caller has named one
+ *   3. that of an old segment from before the last boot, without its overrides and drains
+ * @param old  the segment that will be replaced; NULL if `state` is MISSING */
 static int find_config_for_new_segment(const struct segment *segment, const struct segment *old,
-                                       enum state state, const char *config, struct conf **out,
-                                       const struct error_text *error) {
-    char awaited[256];
+                                       enum segment_state state, const char *config,
+                                       struct conf **out, const struct error_text *error) {
+    char awaited[WAIT_REASON_BYTES];
 
-    if (state == OTHER_LAYOUT && incompatible_segment_read_config(old, true, out)) {
+    if (state == OTHER_LAYOUT && incompatible_segment_read_config(old, /* changes = */ true, out)) {
         return SLOTSHARE_OK;
     }
 
     if (config != NULL) {
-        const int result = load_config_unless_truncated(config, out, error);
+        const int result = load_config_unless_empty(config, out, error);
         if (result == SLOTSHARE_ECONFIG &&
             segment_read_wait_reason(segment, awaited, sizeof awaited)) {
-            return fail_no_segment(segment, NULL, false, error); /* the bridge will create it */
+            /* A bridge is starting, and will create the segment. */
+            return fail_no_segment(segment, /* config = */ NULL, /* is_stale = */ false, error);
         }
         return result;
     }
 
-    if (state == STALE && incompatible_segment_read_config(old, false, out)) {
+    if (state == STALE && incompatible_segment_read_config(old, /* changes = */ false, out)) {
         return SLOTSHARE_OK;
     }
 
@@ -248,9 +282,10 @@ static int find_config_for_new_segment(const struct segment *segment, const stru
 }
 
 /* Report that processes still use the segment that must be replaced. */
-static int fail_segment_in_use(const struct segment *old, enum state state, const struct conf *conf,
-                               uint32_t users, const struct error_text *error) {
-    enum { UNWANTED_MS = 10000 };
+static int fail_segment_in_use(const struct segment *old, enum segment_state state,
+                               const struct conf *conf, uint32_t users,
+                               const struct error_text *error) {
+    enum { UNWANTED_MS = 10000 }; /* for so long, the segment says that it awaits replacement */
 
     if (state == OTHER_CONF) {
         error_set(error,
@@ -261,7 +296,8 @@ static int fail_segment_in_use(const struct segment *old, enum state state, cons
     }
 
     if (old->owner_max > 0) {
-        /* relaxed: a hint. A process that waits for the end of the segment repeats it. */
+        /* Ask its users to let go of the segment.
+         * relaxed: only a hint, which each further attempt to open the segment renews */
         atomic_store_explicit(&old->header->unwanted, clock_boot() + UNWANTED_MS,
                               memory_order_relaxed);
     }
@@ -274,36 +310,39 @@ static int fail_segment_in_use(const struct segment *old, enum state state, cons
     return SLOTSHARE_EBUSY;
 }
 
-/* Create the segment, unless another process has done so meanwhile. The caller holds LOCK_CREATE.
- * @param conf  points to the configuration, or to NULL if it is not loaded yet */
+/* Create the segment, unless another process has done so meanwhile. The caller holds LOCK_CREATE
+ * on `lock_fd`.
+ * @param loaded  the configuration that the caller has loaded. If both it and source->conf are
+ * NULL, it gets one, which the caller frees */
 static int create_if_missing(struct segment *segment, const struct config_source *source,
-                             struct conf **conf, int lock, const struct error_text *error) {
-    enum state state;
-    int result = map_existing_segment(segment, source, false, &state, error);
-    if (state == USABLE) {
+                             struct conf **loaded, int lock_fd, const struct error_text *error) {
+    enum segment_state state;
+    int result = map_existing_segment(segment, source, /* read_only = */ false, &state, error);
+    if (state == KEEP) {
         return result;
     }
 
-    /* Keep the old mapping until the end, because its configuration may be needed. */
+    /* Move the mapping and its lock descriptor from `segment` to `old`. They stay until the end,
+     * because the old configuration may be needed. */
     struct segment old = *segment;
     segment->header = NULL;
     segment->ask = (struct lock_descriptor){0};
 
     uint32_t users = 0;
     if (state != MISSING) {
-        users = incompatible_segment_close_if_unused(&old, lock);
+        users = incompatible_segment_close_if_unused(&old, lock_fd);
     }
 
     result = SLOTSHARE_OK;
     if (users > 0) {
         result = fail_segment_in_use(&old, state, source->conf, users, error);
     }
-    if (result == SLOTSHARE_OK && source->conf == NULL && *conf == NULL) {
-        result = find_config_for_new_segment(segment, &old, state, source->config, conf, error);
+    if (result == SLOTSHARE_OK && source->conf == NULL && *loaded == NULL) {
+        result = find_config_for_new_segment(segment, &old, state, source->config, loaded, error);
     }
     if (result == SLOTSHARE_OK) {
-        const struct conf *new_conf = *conf != NULL ? *conf : source->conf;
-        result = segment_create(segment, new_conf, source->pending, lock, error);
+        const struct conf *new_conf = *loaded != NULL ? *loaded : source->conf;
+        result = segment_create(segment, new_conf, source->pending, lock_fd, error);
     }
 
     segment_unmap(&old);
@@ -311,32 +350,33 @@ static int create_if_missing(struct segment *segment, const struct config_source
 }
 
 static int lock_and_create(struct segment *segment, const struct config_source *source,
-                           struct conf **conf, const struct error_text *error) {
-    const int fd = lock_file_open(segment->lock_path, true);
+                           struct conf **loaded, const struct error_text *error) {
+    const int lock_fd = lock_file_open(segment->lock_path, /* create = */ true);
     int result;
 
-    if (fd < 0) {
+    if (lock_fd < 0) {
         result = segment_describe_errno(segment->lock_path, "open the lock file", error);
-    } else if (lock_range_is_held(fd, LOCK_CREATE, 1) < 0) {
+    } else if (lock_range_is_held(lock_fd, LOCK_CREATE, /* count = */ 1) < 0) {
+        /* That query only checks that the file system has such locks. */
         result = segment_describe_errno(segment->lock_path, "use open-file-description locks there",
                                         error);
-    } else if (lock_byte_with_timeout(fd, LOCK_CREATE) != 0) {
+    } else if (lock_byte_with_timeout(lock_fd, LOCK_CREATE) != 0) {
         result = segment_describe_errno(segment->lock_path, "lock", error);
     } else {
-        result = create_if_missing(segment, source, conf, fd, error);
+        result = create_if_missing(segment, source, loaded, lock_fd, error);
     }
 
-    close_keeping_errno(fd);
+    close_keeping_errno(lock_fd);
     return result;
 }
 
 int config_source_open_segment(struct segment *segment, const struct config_source *source,
                                bool read_only, const struct error_text *error) {
-    struct conf *conf = NULL;
-    enum state state;
+    struct conf *loaded = NULL;
+    enum segment_state state;
 
     int result = map_existing_segment(segment, source, read_only, &state, error);
-    if (state == USABLE || (read_only && state == OTHER_LAYOUT)) {
+    if (state == KEEP || (read_only && state == OTHER_LAYOUT)) {
         return result;
     }
 
@@ -348,12 +388,13 @@ int config_source_open_segment(struct segment *segment, const struct config_sour
     /* Find the configuration first, so that not even a lock file is created without one. */
     result = SLOTSHARE_OK;
     if (state == MISSING && source->conf == NULL) {
-        result = find_config_for_new_segment(segment, NULL, MISSING, source->config, &conf, error);
+        result =
+            find_config_for_new_segment(segment, NULL, MISSING, source->config, &loaded, error);
     }
     if (result == SLOTSHARE_OK) {
-        result = lock_and_create(segment, source, &conf, error);
+        result = lock_and_create(segment, source, &loaded, error);
     }
 
-    conf_free(conf);
+    conf_free(loaded);
     return result;
 }

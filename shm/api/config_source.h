@@ -15,12 +15,12 @@ int config_source_load_single_host(const char *path, struct conf **conf,
 /**
  * Read segment and directory in [node], and nothing else. So the file can be large, and the rest of
  * it can have errors or be incomplete. If it cannot be read at all, the defaults apply.
- * @param place  only these two options are valid; free it with conf_free()
- * @param whole  set if *place is the whole file, because that is a pipe, which can be read only
- *               once
+ * @param location       only these two options are valid; free it with conf_free()
+ * @param is_whole_file  set if *location has all options. That is so if `path` is no regular file,
+ *                       because a pipe can be read only once
  * @return SLOTSHARE_OK; SLOTSHARE_ECONFIG: one of these two has errors.
  */
-int config_source_locate(const char *path, struct conf **place, bool *whole,
+int config_source_locate(const char *path, struct conf **location, bool *is_whole_file,
                          const struct error_text *error);
 
 /** The configuration from which to create a segment if there is none. */

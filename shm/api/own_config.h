@@ -13,7 +13,7 @@
 /** Let the first program's file replace this one. Call it before the segment is created. */
 void own_config_mark_unclaimed(const struct segment *segment, const char *config);
 
-/** Undo that, also if an earlier bridge has done it. */
+/** Remove the mark "unclaimed", also one that an earlier bridge has left. */
 void own_config_mark_claimed(const struct segment *segment);
 
 /** Load the file that a program has named if the segment is unclaimed, or note that it is ignored.
