@@ -1,6 +1,17 @@
 /* SPDX-License-Identifier: MIT */
-/* Find or create the counters of a connection or a message. Each thread caches what it has found,
- * and a full table evicts idle counters or grows. */
+/*
+ * Turn the names of a connection (binding, domain and MX host) into the counters that limit it
+ * or one of its messages. The result is a slotshare_counters: the index and generation of each
+ * counter, with the rate limits last.
+ *
+ * A lookup resolves the names in the rule set, and then finds or inserts each counter in the
+ * segment's table. That is too slow for every acquire, so each thread caches its results by a
+ * hash of the names. A cached result is valid until the limits change or one of its counters is
+ * evicted.
+ *
+ * Counters are created on demand. An insertion makes room by a *sweep*, which visits a part of
+ * the table and evicts idle counters, or else by growing the table.
+ */
 #include "shm/api/find_counters.h"
 
 #include <string.h>
@@ -19,19 +30,19 @@
 
 /* Return whether a cache entry has the wanted names, is from the same limits, and has only counters
  * that are still in the table. */
-static bool cache_entry_is_valid(const struct segment *segment, const slotshare_counters *known,
+static bool cache_entry_is_valid(const struct segment *segment, const slotshare_counters *cached,
                                  const slotshare_counters *wanted) {
-    if (known->rules != wanted->rules || known->key != wanted->key ||
-        known->length != wanted->length ||
-        memcmp(known->names, wanted->names, known->length) != 0) {
+    if (cached->rules != wanted->rules || cached->key != wanted->key ||
+        cached->length != wanted->length ||
+        memcmp(cached->names, wanted->names, cached->length) != 0) {
         return false;
     }
 
-    for (uint32_t i = 0; i < known->count; i++) {
-        const struct counter *counter = &segment->counters[known->counter[i].index];
+    for (uint32_t i = 0; i < cached->count; i++) {
+        const struct counter *counter = &segment->counters[cached->counter[i].index];
         /* relaxed: taking a slot checks the generation and the count again */
         if (atomic_load_explicit(&counter->generation, memory_order_relaxed) !=
-                known->counter[i].generation ||
+                cached->counter[i].generation ||
             counter_word_count(atomic_load_explicit(&counter->word, memory_order_relaxed)) ==
                 COUNT_EVICTED) {
             return false;
@@ -43,19 +54,20 @@ static bool cache_entry_is_valid(const struct segment *segment, const slotshare_
 /* ---- finding and creating counters ----------------------------------------------------------- */
 
 enum {
-    SWEEP_EVERY = 16,    /* a thread evicts idle counters at one of so many insertions */
-    SWEEP_VISITS = 1024, /* entries that such a sweep checks, when the table is filling up */
-    SWEEP_FULL = 8192,   /* entries that a sweep checks when the table is full */
-    SWEEP_YIELD = 16,    /* grow the table unless a sweep frees more than one in so many */
+    SWEEP_EVERY = 16,    /* while the table fills up, a thread sweeps once in so many insertions */
+    SWEEP_VISITS = 1024, /* entries that such a sweep visits */
+    SWEEP_VISITS_IF_FULL = 8192, /* entries that a sweep visits when the table is full */
+    SWEEP_YIELD = 16,            /* grow the table unless a sweep frees more than one in so many */
     MAKE_ROOM_TRIES = 16,
 };
 
-/* Make room in a full table of `count` counters. Grow it unless a sweep frees a good part of what
- * it visits, because otherwise nearly every insertion would pay for a sweep. That is so if most
- * counters are of rate limits, which stay in use for their whole window. */
+/* Make room in a full table of `count` counters. Grow it unless a sweep frees a good part of
+ * what it visits, because otherwise nearly every insertion would pay for a sweep. Sweeps free
+ * little if most counters are of rate limits, which stay in use for their whole window.
+ * @return whether another attempt to insert can succeed */
 static bool evict_or_grow_counters(slotshare *handle, const struct thread *self, uint32_t count) {
-    const uint32_t freed = capacity_evict_idle_counters(handle, self->owner, SWEEP_FULL);
-    const uint32_t visited = MIN(count, SWEEP_FULL);
+    const uint32_t freed = capacity_evict_idle_counters(handle, self->owner, SWEEP_VISITS_IF_FULL);
+    const uint32_t visited = MIN(count, SWEEP_VISITS_IF_FULL);
 
     bool has_grown = false;
     if (freed <= visited / SWEEP_YIELD) {
@@ -64,10 +76,13 @@ static bool evict_or_grow_counters(slotshare *handle, const struct thread *self,
     if (freed > 0 || has_grown) {
         return true;
     }
+
+    /* Counters become idle when the slots of dead processes are reclaimed. */
     return handle_reap_dead_processes(handle, REAP_EVERY_MS) > 0;
 }
 
-/* Insert a new name. If the table is full, make room by evicting counters. */
+/* Insert the counter of a limit. If the table is full, make room first.
+ * @return as find_or_create_counter() */
 static int insert_counter(slotshare *handle, struct thread *self, const struct ruleset_match *match,
                           uint32_t *index, uint32_t *generation) {
     const struct segment *segment = &handle->segment;
@@ -77,9 +92,11 @@ static int insert_counter(slotshare *handle, struct thread *self, const struct r
     if (insertion % SWEEP_EVERY == 0 && capacity_is_nearly_exhausted(segment)) {
         (void)capacity_evict_idle_counters(handle, self->owner, SWEEP_VISITS);
     }
+
+    /* slotshare_strerror() reads this if the insertion fails, so forget any earlier failure. */
     capacity_errno = 0;
 
-    /* Do the same before the part of the table for senders is filled. These sweeps are smaller,
+    /* Also sweep before the part of the table for senders is filled. These sweeps are smaller,
      * because each new sender makes one, even if it is then refused. */
     if (counter_is_of_sender(match->counter) &&
         capacity_room_for_senders(segment) <= segment->counter_max / 8) {
@@ -94,7 +111,7 @@ static int insert_counter(slotshare *handle, struct thread *self, const struct r
     for (int tries = 0; tries < MAKE_ROOM_TRIES; tries++) {
         const uint32_t count = counter_count(segment);
         result = counter_insert(segment, self->owner, match->counter, match->length,
-                                match->seconds != 0, index, generation);
+                                /* is_rate = */ match->seconds != 0, index, generation);
         if (result != SLOTSHARE_ECOUNTERS || !evict_or_grow_counters(handle, self, count)) {
             break;
         }
@@ -108,7 +125,7 @@ int find_or_create_counter(slotshare *handle, struct thread *self,
     const struct segment *segment = &handle->segment;
     int result = counter_find(segment, match->counter, match->length, index, generation);
 
-    if (result == SLOTSHARE_FULL) {
+    if (result == SLOTSHARE_FULL) { /* there is no such counter yet */
         result = insert_counter(handle, self, match, index, generation);
     }
     if (result == SLOTSHARE_OK) {
@@ -121,14 +138,14 @@ int find_or_create_counter(slotshare *handle, struct thread *self,
  * the same pages as slotshare_acquire(). */
 __attribute__((hot)) static int find_counters(slotshare *handle,
                                               const struct slotshare_connection *connection,
-                                              bool message, slotshare_counters *counters) {
+                                              bool of_message, slotshare_counters *counters) {
     struct thread *self;
     int result = handle_get_thread_state(handle, &self);
     if (result != SLOTSHARE_OK) {
         return result;
     }
 
-    self->counted.quotas = 0;
+    self->counted.quotas = 0; /* forget the receipts of this thread's previous call */
 
     struct ruleset_matches matches;
     /* acquire: read the generation before the rule sets. If they change meanwhile, the old
@@ -139,19 +156,20 @@ __attribute__((hot)) static int find_counters(slotshare *handle,
         return SLOTSHARE_EGONE;
     }
 
-    /* Try the cache, unless the names are too long to store. A message has another key than its
-     * connection. */
-    const bool whole = pack_connection_names(connection, counters);
-    counters->key = message ? ~counters->key : counters->key;
+    /* Try the cache, unless the names are too long to store. A message has the same names as its
+     * connection, so its key is inverted to keep the two entries apart. */
+    const bool names_fit = pack_connection_names(connection, counters);
+    counters->key = of_message ? ~counters->key : counters->key;
     slotshare_counters *cached = &self->found[counters->key % COUNTER_CACHE_ENTRIES];
-    if (whole && cache_entry_is_valid(&handle->segment, cached, counters)) {
+    if (names_fit && cache_entry_is_valid(&handle->segment, cached, counters)) {
         counters->count = cached->count;
         counters->rates = cached->rates;
         memcpy(counters->counter, cached->counter, sizeof cached->counter);
         return SLOTSHARE_OK;
     }
 
-    result = caps_resolve_connection(&handle->segment, connection, message, &matches, NULL);
+    /* Not cached: find the limits in the rule set, and then the counter of each. */
+    result = caps_resolve_connection(&handle->segment, connection, of_message, &matches, NULL);
     counters->count = result == SLOTSHARE_OK ? matches.count : 0;
     counters->rates = 0;
     for (uint32_t i = 0; result == SLOTSHARE_OK && i < counters->count; i++) {
@@ -164,7 +182,7 @@ __attribute__((hot)) static int find_counters(slotshare *handle,
 
     /* Fill the cache under the mutex, so that a fork() never copies half an entry. If another
      * thread has the mutex, a later call can do it. */
-    if (result == SLOTSHARE_OK && whole && pthread_mutex_trylock(&handle->mutex) == 0) {
+    if (result == SLOTSHARE_OK && names_fit && pthread_mutex_trylock(&handle->mutex) == 0) {
         *cached = *counters;
         pthread_mutex_unlock(&handle->mutex);
     }
@@ -186,15 +204,22 @@ bool recipients_can_never_fit_limit(const struct segment *segment,
     return !fits_higher_limit;
 }
 
-/* Look for a limit that never admits so many recipients, and note it as a refusal. */
-static int check_recipients_fit_limits(slotshare *handle,
-                                       const struct slotshare_connection *connection,
-                                       uint32_t recipients) {
+/* Refuse a message with more recipients than one of its limits ever admits. The refusal is
+ * counted, and recorded in the thread for slotshare_refused().
+ * @return SLOTSHARE_OK: there is no such limit; SLOTSHARE_ERECIPIENTS; another error */
+static int refuse_if_too_many_recipients(slotshare *handle,
+                                         const struct slotshare_connection *connection,
+                                         uint32_t recipients) {
     struct ruleset_matches matches;
     struct thread *self;
 
-    int result = caps_resolve_connection(&handle->segment, connection, true, &matches, NULL);
-    for (uint32_t i = 0; result == SLOTSHARE_OK && i < matches.count; i++) {
+    int result =
+        caps_resolve_connection(&handle->segment, connection, /* message = */ true, &matches, NULL);
+    if (result != SLOTSHARE_OK) {
+        return result;
+    }
+
+    for (uint32_t i = 0; i < matches.count; i++) {
         uint32_t index;
         if (!recipients_can_never_fit_limit(&handle->segment, &matches.match[i], recipients)) {
             continue;
@@ -210,21 +235,21 @@ static int check_recipients_fit_limits(slotshare *handle,
             return result;
         }
 
-        self->full = index + 1;
+        self->full = index + 1; /* 0 would mean that nothing has refused */
         self->full_pace.row = NULL;
         self->full_recipients = recipients;
         increment_statistic(&handle->segment.counters[index].refusals);
         return SLOTSHARE_ERECIPIENTS;
     }
-    return result;
+    return SLOTSHARE_OK;
 }
 
 int find_message_counters(slotshare *handle, const struct slotshare_connection *connection,
                           uint32_t recipients, slotshare_counters *counters) {
-    const int result = find_counters(handle, connection, true, counters);
+    const int result = find_counters(handle, connection, /* of_message = */ true, counters);
 
     if (result == SLOTSHARE_OK && recipients > 1 && counters->count > 0) {
-        return check_recipients_fit_limits(handle, connection, recipients);
+        return refuse_if_too_many_recipients(handle, connection, recipients);
     }
     return result;
 }
@@ -233,12 +258,15 @@ void keep_only_limits_of_stages(const slotshare *handle, unsigned stages,
                                 slotshare_counters *counters) {
     uint32_t kept = 0;
 
+    /* A short rate limit counts each attempt. One with a longer window is a quota, and counts only
+     * accepted mail. */
     for (uint32_t i = 0; i < counters->count; i++) {
         const bool is_short = rate_window_ms(&handle->segment, counters->counter[i].index) <=
                               conf_padded_window_ms(CONF_SECONDS_STORED);
         const unsigned stage = is_short ? SLOTSHARE_COUNT_ATTEMPT : SLOTSHARE_COUNT_ACCEPTED;
         if ((stages & stage) != 0) {
-            counters->counter[kept++] = counters->counter[i];
+            counters->counter[kept] = counters->counter[i];
+            kept++;
         }
     }
 
@@ -255,9 +283,14 @@ __attribute__((hot)) int find_counters_of_connection(slotshare *handle,
         return SLOTSHARE_EINVAL;
     }
 
-    int result = find_counters(handle, connection, false, counters);
-    if (result != SLOTSHARE_OK || (recipients == 0 && !handle->message)) {
+    int result = find_counters(handle, connection, /* of_message = */ false, counters);
+    if (result != SLOTSHARE_OK) {
         return result;
+    }
+
+    /* The slot also counts a message if recipients are given, or by the handle's option. */
+    if (recipients == 0 && !handle->message) {
+        return SLOTSHARE_OK;
     }
 
     result = find_message_counters(handle, connection, recipients, &message);
@@ -278,5 +311,5 @@ __attribute__((hot)) int find_counters_of_connection(slotshare *handle,
 
 int slotshare_counters_find(slotshare *handle, const struct slotshare_connection *connection,
                             slotshare_counters *counters) {
-    return find_counters_of_connection(handle, connection, 0, counters);
+    return find_counters_of_connection(handle, connection, /* recipients = */ 0, counters);
 }

@@ -1,5 +1,11 @@
 /* SPDX-License-Identifier: MIT */
-/* The texts for the library's version, its result codes and its scopes. */
+/*
+ * The texts for the library's version, its result codes and its scopes. All of them are static
+ * strings.
+ *
+ * The text for a full table depends on why the table could not grow. The function that failed
+ * has left that reason in capacity_errno (capacity.h).
+ */
 #include <errno.h>
 
 #include <slotshare/smtp.h>
@@ -33,7 +39,7 @@ int slotshare_must_hold(int result) {
     return result != SLOTSHARE_OK && result != SLOTSHARE_EXCESS && result != SLOTSHARE_ENOSEGMENT;
 }
 
-/* ---- full tables: capacity_errno tells why one could not grow ---- */
+/* ---- the texts of results ---- */
 
 static const char *counter_table_error(void) {
     if (capacity_errno == ENOSPC) {
