@@ -14,9 +14,10 @@
 void local_pause_read(const struct segment *segment, struct conf_changes *out);
 
 /** Return the limits that pauses apply to, with only the pauses as changes.
- * @param others  gets the cluster's overrides; free it with conf_changes_free()
+ * @param cluster_changes  gets the cluster's overrides; free it with conf_changes_free()
  * @return NULL: out of memory, or the segment is damaged */
-struct conf *local_pause_begin_edit(const struct segment *segment, struct conf_changes *others);
+struct conf *local_pause_begin_edit(const struct segment *segment,
+                                    struct conf_changes *cluster_changes);
 
-/** Put those overrides back, and apply all changes. @return false: out of memory */
-bool local_pause_finish_edit(struct conf *conf, const struct conf_changes *others);
+/** Put the cluster's overrides back, and apply all changes. @return false: out of memory */
+bool local_pause_finish_edit(struct conf *conf, const struct conf_changes *cluster_changes);

@@ -1,7 +1,18 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Publish a new rule set in a segment. On a single host, this file also carries out reloads,
- * overrides and drains, which in a cluster are the bridge's job. See reload.h.
+ * Change the limits while workers run: reloads, overrides and drains. In a cluster these are the
+ * bridge's job, and it uses only the functions that publish a rule set.
+ *
+ * On a single host, every change is a struct change with an `edit` function, and takes these
+ * steps:
+ *
+ *   1. Take the claim header.changing, which one thread of all processes has at a time.
+ *   2. Decompile the rule set in force into a struct conf, and drop the overrides that have ended.
+ *   3. Call `edit`, which sets or clears an override, drains the host, or swaps in another file.
+ *   4. Compile the result, publish it as the pending rule set, and activate it (caps.h).
+ *
+ * A preview takes only steps 2 and 3, and compiles a private copy. A member whose bridge is down
+ * applies the same edit functions to its local pauses (local_pause.h).
  */
 #include "shm/api/reload.h"
 
@@ -53,7 +64,7 @@ int reload_compile_rules(const struct segment *segment, const struct conf *conf,
     return SLOTSHARE_OK;
 }
 
-int reload_publish_pending_rules(const struct segment *segment, uint32_t me,
+int reload_publish_pending_rules(const struct segment *segment, uint32_t owner,
                                  const struct conf *conf, const struct error_text *error) {
     void *rules = NULL;
     size_t size = 0;
@@ -61,7 +72,7 @@ int reload_publish_pending_rules(const struct segment *segment, uint32_t me,
     const int result = reload_compile_rules(segment, conf, &rules, &size, error);
     if (result == SLOTSHARE_OK) {
         caps_withdraw_pending(segment);
-        caps_publish_pending(segment, me, rules, size);
+        caps_publish_pending(segment, owner, rules, size);
     }
     free(rules);
     return result;
@@ -79,18 +90,19 @@ struct change {
     struct conf *conf; /* free it with conf_free() */
 
     /* The arguments and results of the individual edits. */
-    struct conf_override override;       /* the one to set or clear; without a scope: all */
-    bool drained;                        /* for set_drained() */
-    struct conf *file;                   /* to put in force instead; free it with conf_free() */
-    bool ends_ceiling;                   /* remove what reload_set_ceiling_rules() has set */
-    bool no_limits;                      /* the new configuration may have no limits */
-    const struct error_text *difference; /* gets a description of what the file changes */
-    unsigned differences;                /* gets the number of those changes */
+    struct conf_override override;        /* the one to set or clear; scope 0: all */
+    bool drained;                         /* for edit_set_drained() */
+    struct conf *file;                    /* to put in force instead; free it with conf_free() */
+    bool ends_ceiling;                    /* remove what reload_set_ceiling_rules() has set */
+    bool allows_no_limits;                /* accept a file that has no limits */
+    const struct error_text *description; /* gets a description of what the file changes */
+    unsigned difference_count;            /* gets the number of those changes */
 };
 
-static const struct error_text nowhere = {.text = NULL, .size = 0};
+static const struct error_text discard_text = {.text = NULL, .size = 0};
 
-/* Return `clock_offset` of wall_clock.h for this host. */
+/* Return the offset from CLOCK_BOOTTIME to the wall clock that this host's limits follow
+ * (`clock_offset` in wall_clock.h). After a jump of the wall clock, it is still the old one. */
 static int64_t host_clock_offset(const struct segment *segment) {
     /* relaxed: no other data depends on it */
     const int64_t clock_offset =
@@ -100,20 +112,22 @@ static int64_t host_clock_offset(const struct segment *segment) {
     return clock_offset != 0 ? clock_offset : wall_clock_offset(clock_boot());
 }
 
-/* Follow the wall clock, but accept a jump only when it has lasted a day. Only the process that
- * changes limits does this, so relaxed is enough. */
+/* Let header.clock_offset follow the wall clock, but accept a jump only when it has lasted a
+ * day. header.jumped is the time at which a pending jump was first seen, or 0.
+ * relaxed: only the process that changes limits writes these */
 static void track_wall_clock(const struct segment *segment) {
     struct header *header = segment->header;
     const uint64_t now = clock_boot();
-    const uint64_t jumped = atomic_load_explicit(&header->jumped, memory_order_relaxed);
-    const int64_t clock = wall_clock_offset(now);
+    const uint64_t jump_seen_at = atomic_load_explicit(&header->jumped, memory_order_relaxed);
+    const int64_t present_offset = wall_clock_offset(now);
 
-    const bool is_accepted = wall_clocks_agree(clock, host_clock_offset(segment)) ||
-                             (jumped != 0 && now >= jumped + UINT64_C(1000) * WALL_DAY_S);
+    const bool is_accepted =
+        wall_clocks_agree(present_offset, host_clock_offset(segment)) ||
+        (jump_seen_at != 0 && now >= jump_seen_at + UINT64_C(1000) * WALL_DAY_S);
     if (is_accepted) {
-        atomic_store_explicit(&header->clock_offset, clock, memory_order_relaxed);
+        atomic_store_explicit(&header->clock_offset, present_offset, memory_order_relaxed);
     }
-    if (is_accepted || jumped == 0) {
+    if (is_accepted || jump_seen_at == 0) {
         atomic_store_explicit(&header->jumped, is_accepted ? 0 : now, memory_order_relaxed);
     }
 }
@@ -121,14 +135,15 @@ static void track_wall_clock(const struct segment *segment) {
 int64_t slotshare_private_clock_jump(slotshare *handle, int64_t *lasts_s) {
     const struct segment *segment = &handle->segment;
     const uint64_t now = clock_boot();
-    const int64_t clock = wall_clock_offset(now);
+    const int64_t present_offset = wall_clock_offset(now);
 
     const int64_t limits_offset = host_clock_offset(segment);
-    if (segment_is_clustered(segment) || wall_clocks_agree(clock, limits_offset)) {
+    if (segment_is_clustered(segment) || wall_clocks_agree(present_offset, limits_offset)) {
         return 0;
     }
 
-    /* The day until a jump is accepted begins when track_wall_clock() first runs.
+    /* The day until a jump is accepted begins when track_wall_clock() first sees the jump. If it
+     * has not yet, that will be at the next change of the limits.
      * relaxed: the numbers are only shown */
     uint64_t jump_seen_at = atomic_load_explicit(&segment->header->jumped, memory_order_relaxed);
     if (jump_seen_at == 0) {
@@ -138,7 +153,7 @@ int64_t slotshare_private_clock_jump(slotshare *handle, int64_t *lasts_s) {
     }
 
     *lasts_s = (int64_t)(jump_seen_at / 1000) - (int64_t)(now / 1000) + WALL_DAY_S;
-    return clock - limits_offset;
+    return present_offset - limits_offset;
 }
 
 /* Remove the overrides that have ended. */
@@ -149,13 +164,15 @@ static void drop_expired_overrides(struct conf_changes *changes) {
     for (uint32_t i = 0; i < changes->overrides; i++) {
         struct conf_override *override = &changes->override[i];
         if (override->ms > now && !override->over) {
-            changes->override[kept++] = *override;
+            changes->override[kept] = *override;
+            kept++;
         }
     }
     changes->overrides = kept;
 }
 
-/* Edit the configuration in force. */
+/* Decompile the rule set in force into change->conf, and apply the change to that copy. The
+ * caller frees change->conf, also after an error. */
 static int edit_active_config(struct change *change) {
     const struct segment *segment = &change->handle->segment;
     const struct ruleset rules = segment_rules(segment, NULL);
@@ -203,7 +220,9 @@ static void set_session_end(const struct segment *segment, uint64_t end) {
     atomic_store_explicit(&segment->header->session_end, end, memory_order_release);
 }
 
-static int activate_rule_set(const struct segment *segment, uint32_t me, const struct conf *conf,
+/* Put a configuration in force on a single host. The host's *session* ends when the limits must
+ * next change by themselves, such as at the end of an override (reload.h). */
+static int activate_rule_set(const struct segment *segment, uint32_t owner, const struct conf *conf,
                              const struct error_text *error) {
     const uint64_t old_end =
         atomic_load_explicit(&segment->header->session_end, memory_order_acquire);
@@ -215,7 +234,7 @@ static int activate_rule_set(const struct segment *segment, uint32_t me, const s
         set_session_end(segment, new_end);
     }
 
-    const int result = reload_publish_pending_rules(segment, me, conf, error);
+    const int result = reload_publish_pending_rules(segment, owner, conf, error);
     if (result == SLOTSHARE_OK) {
         caps_activate_pending_rules(segment);
     }
@@ -224,30 +243,33 @@ static int activate_rule_set(const struct segment *segment, uint32_t me, const s
     return result;
 }
 
-/* Claim the right to change limits, and lock the mutex. One thread of all processes has both.
- * @return false: the time is over */
+/* Take the claim to change limits, and the handle's mutex. Release both with
+ * handle_unlock_task().
+ * @return false: another thread or process has kept them for `timeout_ms` */
 static bool lock_limits_for_change(slotshare *handle, int timeout_ms) {
-    const struct timespec pause = {.tv_nsec = 1000000};
+    const struct timespec one_ms = {.tv_nsec = 1000000};
 
     for (int waited_ms = 0; waited_ms <= timeout_ms; waited_ms++) {
         if (handle_try_lock_task(handle, &handle->segment.header->changing)) {
             return true;
         }
-        (void)nanosleep(&pause, NULL);
+        (void)nanosleep(&one_ms, NULL);
     }
     return false;
 }
 
-/* relaxed: only the process that changes limits writes it */
+/* header.ceiling is incremented at each change, and is odd while a ceiling rule set applies.
+ * relaxed: only the process that changes limits writes it */
 static bool segment_has_ceiling_rules(const struct segment *segment) {
     return atomic_load_explicit(&segment->header->ceiling, memory_order_relaxed) % 2 != 0;
 }
 
-/* The throttles depend on the limits, and waiters may now get a slot. */
+/* After a change, correct the throttles, which depend on the limits, and wake the waiters, which
+ * may now get a slot. */
 static void adapt_to_new_limits(const struct segment *segment) {
     struct throttle_entry found;
 
-    for (uint32_t next = 0; throttle_next(segment, &next, &found);) {
+    for (uint32_t row = 0; throttle_next(segment, &row, &found);) {
         (void)back_off_correct_throttle(segment, &found);
     }
     wait_wake_all_of_segment(segment);
@@ -277,7 +299,7 @@ static int change_single_host_limits(struct change *change, int timeout_ms) {
         result = activate_rule_set(segment, self->owner, change->conf, change->error);
     }
     if (result == SLOTSHARE_OK && change->ends_ceiling && segment_has_ceiling_rules(segment)) {
-        caps_set_ceiling_rules(segment, self->owner, NULL, 0);
+        caps_set_ceiling_rules(segment, self->owner, /* rules = */ NULL, /* size = */ 0);
     }
 
     conf_free(change->conf);
@@ -289,7 +311,7 @@ static int change_single_host_limits(struct change *change, int timeout_ms) {
     return result;
 }
 
-int reload_set_ceiling_rules(slotshare *handle, uint32_t me, const void *rules, size_t size,
+int reload_set_ceiling_rules(slotshare *handle, uint32_t owner, const void *rules, size_t size,
                              const struct error_text *error) {
     enum { WAIT_MS = 1000 };
     struct segment *segment = &handle->segment;
@@ -300,7 +322,7 @@ int reload_set_ceiling_rules(slotshare *handle, uint32_t me, const void *rules, 
     }
 
     if (size > 0 || segment_has_ceiling_rules(segment)) {
-        caps_set_ceiling_rules(segment, me, rules, size);
+        caps_set_ceiling_rules(segment, owner, rules, size);
     }
     handle_unlock_task(handle, &segment->header->changing);
     return SLOTSHARE_OK;
@@ -309,26 +331,28 @@ int reload_set_ceiling_rules(slotshare *handle, uint32_t me, const void *rules, 
 /* ---- changes that no operator has asked for -------------------------------------------------- */
 
 enum {
-    SOON_MS = 100, /* a change takes a millisecond, but its process may be stopped */
-    UNCHANGED = 1, /* nothing to publish */
+    EXPIRY_WAIT_MS = 100, /* a change takes a millisecond, but its process may be stopped */
+    UNCHANGED = 1,        /* the result of an edit that leaves nothing to publish */
 };
 
-/* Publish nothing if another process has removed the expired overrides just before. */
-static int expire_overrides(struct change *change) {
+/* The edit for an expiry. edit_active_config() has dropped the ended overrides already, so this
+ * only cancels the change if another process has just made it. */
+static int check_expiry_is_still_due(struct change *change) {
     return segment_has_expired_override(&change->handle->segment) ? SLOTSHARE_OK : UNCHANGED;
 }
 
 COLD bool reload_remove_expired_overrides(slotshare *handle) {
-    struct change change = {.handle = handle, .edit = expire_overrides, .error = &nowhere};
+    struct change change = {
+        .handle = handle, .edit = check_expiry_is_still_due, .error = &discard_text};
 
-    if (change_single_host_limits(&change, SOON_MS) == SLOTSHARE_OK) {
+    if (change_single_host_limits(&change, EXPIRY_WAIT_MS) == SLOTSHARE_OK) {
         return true;
     }
     return !segment_has_expired_override(&handle->segment);
 }
 
 void *reload_rules_without_old_overrides(slotshare *handle, size_t *size) {
-    struct change change = {.handle = handle, .error = &nowhere};
+    struct change change = {.handle = handle, .error = &discard_text};
     void *rules = NULL;
 
     if (compile_previewed_change(&change, &rules, size) != SLOTSHARE_OK) {
@@ -340,9 +364,9 @@ void *reload_rules_without_old_overrides(slotshare *handle, size_t *size) {
 
 /* ---- operators' changes ---------------------------------------------------------------------- */
 
-enum { SECONDS_MAX = 366 * 24 * 3600 };
+enum { OVERRIDE_SECONDS_MAX = 366 * 24 * 3600 };
 
-static int set_override(struct change *change) {
+static int edit_set_override(struct change *change) {
     struct conf_changes *changes = &change->conf->changes;
     struct conf_override *override = &change->override;
     const char *problem = conf_why_override_is_ineffective(change->conf, override);
@@ -363,11 +387,11 @@ static int set_override(struct change *change) {
     return SLOTSHARE_OK;
 }
 
-static int clear_override(struct change *change) {
+static int edit_clear_override(struct change *change) {
     struct conf_changes *changes = &change->conf->changes;
     struct conf_override *found = conf_override_find(changes, &change->override);
 
-    if (change->override.scope == 0) {
+    if (change->override.scope == 0) { /* the caller has named no section: clear all */
         changes->overrides = 0;
     } else if (found != NULL) {
         conf_override_remove(changes, found);
@@ -382,10 +406,11 @@ static int clear_override(struct change *change) {
     return SLOTSHARE_OK;
 }
 
-static int set_drained(struct change *change) {
+static int edit_set_drained(struct change *change) {
     const struct conf *conf = change->conf;
     struct conf_changes *changes = &change->conf->changes;
 
+    /* The only entry is for this node. To resume, leave it out of the count. */
     changes->nodes = change->drained ? 1 : 0;
     changes->node[0] = (struct conf_node){.drained = true, .note = change->handle->note};
     memcpy(changes->node[0].name, conf->node, sizeof conf->node);
@@ -397,42 +422,43 @@ static int set_drained(struct change *change) {
 
 /* Return whether a change begins a pause, or can end one of `pauses`. */
 static bool concerns_pause(const struct change *change, const struct conf_changes *pauses) {
-    if (change->edit == set_override) {
+    if (change->edit == edit_set_override) {
         return change->override.limit == 0;
     }
-    if (change->edit == set_drained) {
+    if (change->edit == edit_set_drained) {
         return change->drained || pauses->nodes > 0;
     }
     return pauses->overrides > 0;
 }
 
-/* Make the change in the ceiling rule set. The caller holds the bridge's lock. */
-static int edit_local_pauses(struct change *change, uint32_t me) {
+/* Make the change in the ceiling rule set. The caller holds the bridge's lock.
+ * @return SLOTSHARE_ECONFIG also if the change is not about a pause */
+static int edit_local_pauses(struct change *change, uint32_t owner) {
     const struct segment *segment = &change->handle->segment;
-    struct conf_changes others;
+    struct conf_changes cluster_changes;
     void *rules = NULL;
     size_t size = 0;
     int result = SLOTSHARE_ECONFIG;
 
-    change->conf = local_pause_begin_edit(segment, &others);
+    change->conf = local_pause_begin_edit(segment, &cluster_changes);
     if (change->conf != NULL && concerns_pause(change, &change->conf->changes)) {
         result = change->edit(change);
     }
-    if (result == SLOTSHARE_OK && !local_pause_finish_edit(change->conf, &others)) {
+    if (result == SLOTSHARE_OK && !local_pause_finish_edit(change->conf, &cluster_changes)) {
         result = SLOTSHARE_ESYSTEM;
     }
     if (result == SLOTSHARE_OK) {
         result = reload_compile_rules(segment, change->conf, &rules, &size, change->error);
     }
     if (result == SLOTSHARE_OK) {
-        caps_set_ceiling_rules(segment, me, rules, size);
+        caps_set_ceiling_rules(segment, owner, rules, size);
         wait_wake_all_of_segment(segment);
         error_set(change->error, "%s", "");
     }
 
     free(rules);
     conf_free(change->conf);
-    conf_changes_free(&others);
+    conf_changes_free(&cluster_changes);
     return result;
 }
 
@@ -449,17 +475,18 @@ static int change_member_without_bridge(struct change *change) {
         return result;
     }
 
-    const int lock = lock_file_open(change->handle->segment.lock_path, false);
-    if (lock < 0) {
+    const int lock_fd = lock_file_open(change->handle->segment.lock_path, /* create = */ false);
+    if (lock_fd < 0) {
         return result;
     }
 
-    if (lock_try_exclusive(lock, LOCK_BRIDGE) == 0 &&
+    /* Getting this lock proves that no bridge runs, and keeps one from starting meanwhile. */
+    if (lock_try_exclusive(lock_fd, LOCK_BRIDGE) == 0 &&
         handle_get_thread_state(change->handle, &self) == SLOTSHARE_OK) {
         result = edit_local_pauses(change, self->owner);
     }
-    lock_unlock_byte(lock, LOCK_BRIDGE); /* also for a child that another thread has forked */
-    close(lock);
+    lock_unlock_byte(lock_fd, LOCK_BRIDGE); /* also for a child that another thread has forked */
+    close(lock_fd);
     return result;
 }
 
@@ -473,7 +500,7 @@ static int apply_operator_change(struct change *change) {
     return change_single_host_limits(change, LOCK_WAIT_MS);
 }
 
-/* Set the override of a section on a single host. */
+/* Set or clear the override of a section, as change->edit says. */
 static int change_section_override(struct change *change, const struct slotshare_section *section) {
     const char *problem = "";
     const int result = conf_override_set_section(&change->override, section, &problem);
@@ -488,12 +515,12 @@ static int change_section_override(struct change *change, const struct slotshare
 int slotshare_override_set(slotshare *handle, const struct slotshare_section *section, int limit,
                            unsigned seconds, char *text, size_t size) {
     const struct error_text error = {.text = text, .size = size};
-    struct change change = {.handle = handle, .edit = set_override, .error = &error};
+    struct change change = {.handle = handle, .edit = edit_set_override, .error = &error};
 
     if (section == NULL || limit < SLOTSHARE_UNLIMITED || limit > CONF_LIMIT_MAX) {
         return SLOTSHARE_EINVAL;
     }
-    if (seconds == 0 || seconds > SECONDS_MAX) {
+    if (seconds == 0 || seconds > OVERRIDE_SECONDS_MAX) {
         return SLOTSHARE_EINVAL;
     }
 
@@ -510,14 +537,17 @@ int slotshare_override_set(slotshare *handle, const struct slotshare_section *se
 int slotshare_override_clear(slotshare *handle, const struct slotshare_section *section, char *text,
                              size_t size) {
     const struct error_text error = {.text = text, .size = size};
-    struct change change = {.handle = handle, .edit = clear_override, .error = &error};
+    struct change change = {.handle = handle, .edit = edit_clear_override, .error = &error};
     const bool is_one_counter = section != NULL && override_names_one_counter(section);
     uint32_t ended = 0;
 
+    /* override_counter_clear() also reports a missing handle. */
     if (handle == NULL || is_one_counter) {
         return override_counter_clear(handle, section, &ended, &error);
     }
 
+    /* Clear the override of the section, or of all sections, and decide whether to end the
+     * throttles of their counters as well. */
     int result;
     bool clears_counters;
     if (section == NULL) {
@@ -529,8 +559,9 @@ int slotshare_override_clear(slotshare *handle, const struct slotshare_section *
         clears_counters = result == SLOTSHARE_ECONFIG || result == SLOTSHARE_ENAME;
     }
 
+    /* SLOTSHARE_ENAME: no section can have these names, but a counter can. */
     if (clears_counters && (result == SLOTSHARE_ENAME || !segment_is_clustered(&handle->segment))) {
-        (void)override_counter_clear(handle, section, &ended, &nowhere);
+        (void)override_counter_clear(handle, section, &ended, &discard_text);
     }
     return ended > 0 ? SLOTSHARE_OK : result;
 }
@@ -538,7 +569,7 @@ int slotshare_override_clear(slotshare *handle, const struct slotshare_section *
 int slotshare_drain(slotshare *handle, int drain, char *text, size_t size) {
     const struct error_text error = {.text = text, .size = size};
     struct change change = {
-        .handle = handle, .edit = set_drained, .error = &error, .drained = drain != 0};
+        .handle = handle, .edit = edit_set_drained, .error = &error, .drained = drain != 0};
     return apply_operator_change(&change);
 }
 
@@ -555,12 +586,14 @@ int slotshare_sign(slotshare *handle, const char *user, const char *reason) {
 
 /* ---- listing the changes in force ------------------------------------------------------------ */
 
-/* Add the throttles in force. If possible, name each by a section. @return false: out of memory */
+/* Add the throttles that lower a limit now. One whose counter is that of a section is listed
+ * under the section's name, unless the section has an override itself.
+ * @return false: out of memory */
 static bool add_throttles_to_listing(const struct segment *segment, struct conf_changes *changes) {
     struct throttle_entry found;
     struct counter_setup setup;
 
-    for (uint32_t next = 0; throttle_next(segment, &next, &found);) {
+    for (uint32_t row = 0; throttle_next(segment, &row, &found);) {
         if (!caps_get_counter_setup(segment, found.override.counter, &setup) ||
             setup.lowered == 0) {
             continue;
@@ -574,26 +607,37 @@ static bool add_throttles_to_listing(const struct segment *segment, struct conf_
             return false;
         }
         if (changes->version == 0) {
-            changes->version = 1;
+            changes->version = 1; /* version 0 would say that nothing was ever changed */
         }
     }
     return true;
 }
 
-/* @return false: out of memory */
+/* Copy the drain and the overrides of `pauses` into `changes`. @return false: out of memory */
+static bool copy_pauses(const struct conf_changes *pauses, struct conf_changes *changes) {
+    if (pauses->nodes != 0 && conf_put_node_change(changes, &pauses->node[0]) == NULL) {
+        return false;
+    }
+
+    for (uint32_t i = 0; i < pauses->overrides; i++) {
+        if (conf_override_put(changes, &pauses->override[i]) == NULL) {
+            return false;
+        }
+    }
+    return true;
+}
+
+/* Add the pauses that were made while the bridge was down. @return false: out of memory */
 static bool add_local_pauses_to_listing(const struct segment *segment,
                                         struct conf_changes *changes) {
     struct conf_changes pauses;
 
     local_pause_read(segment, &pauses);
-    bool ok = pauses.nodes == 0 || conf_put_node_change(changes, &pauses.node[0]) != NULL;
-    for (uint32_t i = 0; ok && i < pauses.overrides; i++) {
-        ok = conf_override_put(changes, &pauses.override[i]) != NULL;
-    }
+    const bool is_copied = copy_pauses(&pauses, changes);
 
     changes->version += pauses.version;
     conf_changes_free(&pauses);
-    return ok;
+    return is_copied;
 }
 
 int slotshare_changes(slotshare *handle, char *out, size_t size) {
@@ -615,7 +659,7 @@ int slotshare_changes(slotshare *handle, char *out, size_t size) {
     char *text = NULL;
     if (add_local_pauses_to_listing(&handle->segment, &changes) &&
         add_throttles_to_listing(&handle->segment, &changes)) {
-        text = conf_changes_serialize(&changes, false);
+        text = conf_changes_serialize(&changes, /* all = */ false);
     }
     conf_changes_free(&changes);
     if (text == NULL) {
@@ -632,12 +676,12 @@ int slotshare_changes(slotshare *handle, char *out, size_t size) {
 
 /* ---- another file ---------------------------------------------------------------------------- */
 
-/* Set the limits with hours or warm_up to what they are at the day and minute of `time`, without
+/* Set the limits with hours or warm_up to what they are at the day and minute of `when`, without
  * overrides. */
-static void apply_schedules(struct conf *conf, const struct conf_changes *time) {
+static void apply_schedules(struct conf *conf, const struct conf_changes *when) {
     const struct conf_changes saved = conf->changes;
-    const uint32_t day = time->day;
-    const uint32_t minute = time->minute;
+    const uint32_t day = when->day;
+    const uint32_t minute = when->minute;
 
     conf->changes = (struct conf_changes){.day = day, .minute = minute};
     (void)conf_changes_apply(conf); /* only overrides need memory */
@@ -646,15 +690,15 @@ static void apply_schedules(struct conf *conf, const struct conf_changes *time) 
 
 /* Replace the configuration in force by that of a file, unless the file may be truncated. Overrides
  * and a drained node remain. */
-static int replace_config(struct change *change) {
+static int edit_replace_config(struct change *change) {
     struct conf *in_force = change->conf;
     struct conf *file = change->file;
-    if (!change->no_limits && conf_would_lose_all_limits(in_force, file)) {
+    if (!change->allows_no_limits && conf_would_lose_all_limits(in_force, file)) {
         error_set(change->error, "%s: " CONF_LOSES_LIMITS, file->file);
         return SLOTSHARE_ECONFIG;
     }
 
-    if (change->difference->text != NULL) {
+    if (change->description->text != NULL) {
         /* Compare both at the same time of day. `in_force` has the limits of its last change, and
          * the file those of the wall clock. */
         apply_schedules(in_force, &in_force->changes);
@@ -662,8 +706,8 @@ static int replace_config(struct change *change) {
 
         /* The new rules will keep deleted users, too, so those are no difference. */
         (void)conf_keep_deleted_users(file, in_force);
-        change->differences = conf_describe_differences(in_force, file, change->difference->text,
-                                                        change->difference->size);
+        change->difference_count = conf_describe_differences(
+            in_force, file, change->description->text, change->description->size);
     }
 
     /* Swap the two, but keep the runtime changes in force. */
@@ -675,14 +719,17 @@ static int replace_config(struct change *change) {
     return SLOTSHARE_OK;
 }
 
+/* Load a file, and put it in force or only preview it.
+ * @param description  gets what the file changes
+ * @return as slotshare_reload_with() */
 static int reload_from_file(slotshare *handle, const char *config, unsigned flags,
-                            const struct error_text *difference, const struct error_text *error) {
+                            const struct error_text *description, const struct error_text *error) {
     struct change change = {.handle = handle,
-                            .edit = replace_config,
+                            .edit = edit_replace_config,
                             .ends_ceiling = true,
                             .error = error,
-                            .no_limits = (flags & SLOTSHARE_RELOAD_NO_LIMITS) != 0,
-                            .difference = difference};
+                            .allows_no_limits = (flags & SLOTSHARE_RELOAD_NO_LIMITS) != 0,
+                            .description = description};
     void *rules = NULL;
     size_t size;
 
@@ -708,7 +755,7 @@ static int reload_from_file(slotshare *handle, const char *config, unsigned flag
     conf_free(change.file);
 
     if (result == SLOTSHARE_OK && (flags & SLOTSHARE_RELOAD_COUNT) != 0) {
-        return (int)change.differences;
+        return (int)change.difference_count;
     }
     return result;
 }
@@ -719,16 +766,16 @@ int slotshare_reload(slotshare *handle, const char *config, char *text, size_t t
     if (handle == NULL || config == NULL) {
         return SLOTSHARE_EINVAL;
     }
-    return reload_from_file(handle, config, 0, &nowhere, &error);
+    return reload_from_file(handle, config, /* flags = */ 0, &discard_text, &error);
 }
 
 int slotshare_reload_with(slotshare *handle, const char *config, unsigned flags, char *text,
                           size_t text_size) {
     /* The differences are counted only while they are described, so that needs some buffer. */
-    char unread[16];
-    const bool wanted = text != NULL && text_size > 0;
-    const struct error_text out = {.text = wanted ? text : unread,
-                                   .size = wanted ? text_size : sizeof unread};
+    char scratch[16];
+    const bool wants_text = text != NULL && text_size > 0;
+    const struct error_text out = {.text = wants_text ? text : scratch,
+                                   .size = wants_text ? text_size : sizeof scratch};
     const unsigned known_flags =
         SLOTSHARE_RELOAD_DRY_RUN | SLOTSHARE_RELOAD_NO_LIMITS | SLOTSHARE_RELOAD_COUNT;
 

@@ -30,15 +30,16 @@ int reload_compile_rules(const struct segment *segment, const struct conf *conf,
 /**
  * Compile a configuration and publish it as pending, instead of one that is pending already. Refuse
  * one that is too large.
+ * @param owner  the caller's owner record
  * @return SLOTSHARE_OK, SLOTSHARE_ECONFIG, SLOTSHARE_ESYSTEM.
  */
-int reload_publish_pending_rules(const struct segment *segment, uint32_t me,
+int reload_publish_pending_rules(const struct segment *segment, uint32_t owner,
                                  const struct conf *conf, const struct error_text *error);
 
 /** On a single host, call caps_set_ceiling_rules() while no other process changes the limits. The
  * ceiling lasts until the next call, or until a file is loaded.
  * @return SLOTSHARE_OK, SLOTSHARE_ESYSTEM. */
-int reload_set_ceiling_rules(slotshare *handle, uint32_t me, const void *rules, size_t size,
+int reload_set_ceiling_rules(slotshare *handle, uint32_t owner, const void *rules, size_t size,
                              const struct error_text *error);
 
 /** On a single host, return whether the rule set still contains an override that has expired.
