@@ -1,6 +1,15 @@
 /* SPDX-License-Identifier: MIT */
-/* Keep the segment's table of receivers that block this host. Rows are copied in and out whole,
- * without a lock. */
+/*
+ * Keep the segment's table of receivers that block this host. It has BLOCKED rows (struct
+ * blocked in layout.h), one for each receiver. Rows are copied in and out whole, without a lock,
+ * so each reader must expect a torn row.
+ *
+ * The layout of a row is fixed, so two further values are packed into its texts:
+ *
+ *   name   the receiver's name, a NUL, and then more of the reply than `reply` has room for
+ *   reply  the beginning of the reply. Its last byte, SOURCE_BYTE, is no NUL but a hash of the
+ *          binding and address that were blocked, so each reader must limit the length
+ */
 #include "shm/api/report_blocked.h"
 
 #include <slotshare/stat.h>
@@ -16,8 +25,7 @@
 
 enum {
     FORGET_MS = 24 * 60 * 60 * 1000, /* a row without a new reply for so long is forgotten */
-    /* This byte of a row's reply, after the text, has hash_source(). */
-    SOURCE_BYTE = CONF_REPLY_MAX,
+    SOURCE_BYTE = CONF_REPLY_MAX,    /* the index in a row's reply of the result of hash_source() */
 };
 
 /* Hash the binding and address of a connection, because a receiver can block one address of this
@@ -41,16 +49,18 @@ void blocking_receiver_record(const struct segment *segment,
     const uint64_t key = hash_name(name, strlen(name)) | 1; /* a free row has 0 */
     const uint64_t now = clock_boot();
 
-    /* Find the receiver's row, or else the one whose last reply is the oldest. */
+    /* Find the receiver's row, or else the one whose last reply is the oldest. `target` is the best
+     * row so far, and `row` a copy of it. */
     for (int i = 0; i < BLOCKED && row.key != key; i++) {
-        struct blocked other;
-        atomic_copy_load(&other, rows[i].word, sizeof other);
-        if (target == NULL || other.key == key || other.last < row.last) {
+        struct blocked candidate;
+        atomic_copy_load(&candidate, rows[i].word, sizeof candidate);
+        if (target == NULL || candidate.key == key || candidate.last < row.last) {
             target = &rows[i];
-            row = other;
+            row = candidate;
         }
     }
 
+    /* Begin a new row, unless this receiver has blocked recently. */
     if (row.key != key || now - row.last > FORGET_MS) {
         row = (struct blocked){.key = key, .since = now};
         memcpy(row.name, name, sizeof name);
@@ -59,12 +69,12 @@ void blocking_receiver_record(const struct segment *segment,
     back_off_sanitize_reply(row.reply, reply);
 
     /* The name of a blocklist is often late in the reply, so continue it after the name's NUL. */
-    char rest[sizeof row.reply] = "";
-    const size_t used = strnlen(row.name, sizeof row.name - 1) + 1;
+    char rest_of_reply[sizeof row.reply] = "";
+    const size_t name_size = strnlen(row.name, sizeof row.name - 1) + 1;
     if (strlen(reply) > CONF_REPLY_MAX) {
-        back_off_sanitize_reply(rest, reply + strlen(row.reply));
+        back_off_sanitize_reply(rest_of_reply, reply + strlen(row.reply));
     }
-    (void)snprintf(row.name + used, sizeof row.name - used, "%s", rest);
+    (void)snprintf(row.name + name_size, sizeof row.name - name_size, "%s", rest_of_reply);
 
     row.reply[SOURCE_BYTE] = hash_source(connection);
     row.last = now;
@@ -72,16 +82,16 @@ void blocking_receiver_record(const struct segment *segment,
     atomic_copy_store(target->word, &row, sizeof row);
 }
 
-/* Return whether mail that `name` has accepted shows that `other` no longer blocks. Refused mail
- * tries every MX host, and accepted mail only one. So mx1.example.net speaks for all hosts under
- * example.net. */
-static bool speaks_for(const char *name, const char *other) {
-    const char *parent = strchr(name, '.');
+/* Return whether mail that the receiver `accepting` has taken shows that the receiver `blocking`
+ * no longer blocks. Refused mail tries every MX host, and accepted mail only one. So
+ * mx1.example.net speaks for all hosts under example.net. */
+static bool speaks_for(const char *accepting, const char *blocking) {
+    const char *parent = strchr(accepting, '.');
     if (parent == NULL || strchr(parent + 1, '.') == NULL) {
-        return strcmp(name, other) == 0;
+        return strcmp(accepting, blocking) == 0;
     }
 
-    const char *found = strstr(other, parent);
+    const char *found = strstr(blocking, parent);
     return found != NULL && strcmp(found, parent) == 0;
 }
 
@@ -127,11 +137,11 @@ int slotshare_stat_blocked(slotshare *handle, slotshare_blocked_visitor visit, v
 
         struct slotshare_blocked_stat stat = {
             .age_ms = now - row.since, .last_ms = now - row.last, .replies = row.replies};
-        /* Limit each length, because another process may be writing the row. */
-        const size_t length = strnlen(row.name, sizeof row.name - 1);
-        memcpy(stat.receiver, row.name, length);
+        /* Join the two parts of the reply. Limit each length, because the row may be torn. */
+        const size_t name_length = strnlen(row.name, sizeof row.name - 1);
+        memcpy(stat.receiver, row.name, name_length);
         (void)snprintf(stat.reply, sizeof stat.reply, "%.*s%.*s", CONF_REPLY_MAX, row.reply,
-                       (int)(sizeof row.name - length - 1), row.name + length + 1);
+                       (int)(sizeof row.name - name_length - 1), row.name + name_length + 1);
         text_sanitize_ascii(stat.receiver);
         text_sanitize_ascii(stat.reply);
 

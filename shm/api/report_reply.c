@@ -1,6 +1,21 @@
 /* SPDX-License-Identifier: MIT */
-/* Record receivers' complaints in the segment's ring of replies, choose the limit that each is
- * about, and throttle it when there are enough. The header has the rules. */
+/*
+ * Turn a receiver's complaints into throttles. A *throttle* is a temporary lower limit of one
+ * counter. It is either *adaptive*, and learns how many connections the receiver accepts, or a
+ * *penalty*, which allows a fixed percentage of the open connections. A *pace* spaces out the mail
+ * to a receiver instead (pacing.h).
+ *
+ * A reply takes these steps:
+ *
+ *   1. report_reply() classifies it as "too many", "too fast", "blocked" or none of them.
+ *   2. throttle_for_reply() chooses the limit that it is probably about, or else the pace.
+ *   3. record_reply_and_throttle() stores it as a *report* in the segment's ring of REPORTS rows,
+ *      and throttles the counter if the ring has enough recent reports about it.
+ *
+ * Any process writes the ring without a lock, so readers work on copies of its rows. In a report
+ * (layout.h), `record` and `accepted` are stored plus 1, so that 0 can mean none. A report that
+ * a bridge has added is not forwarded to other nodes again.
+ */
 #include "shm/api/report_reply.h"
 
 #include <stdio.h>
@@ -20,108 +35,131 @@
 #include "shm/wait/wait.h"
 
 enum {
-    REFUSALS_NEEDED = 3,        /* so many connections must be refused before a throttle */
-    FEW_CONNECTIONS = 5,        /* but if at most so many are open, */
-    REFUSALS_NEEDED_OF_FEW = 2, /* so many are enough */
-    WITHIN_MS = 300000,         /* a refusal counts for so long */
-    HOLD_DOWN_MS = 60000,       /* the longest hold-down time, before it doubles */
-    QUICK_PENALTIES = 4,        /* each penalty in a row after so many doubles the hold-down time */
-    SLOWEST_PENALTY = 12,       /* it stops doubling at this one */
-    STRIKES_OF_A_RATE = 4,      /* see pace_if_none_is_accepted() */
+    REFUSALS_NEEDED = 3,        /* the refused connections that cause a throttle */
+    REFUSALS_NEEDED_OF_FEW = 2, /* the same, if at most FEW_CONNECTIONS are open */
+    FEW_CONNECTIONS = 5,
+    REFUSAL_LIFETIME_MS = 300000, /* how long a refusal counts towards a throttle */
+    HOLD_DOWN_MS = 60000,         /* the longest hold-down time, before it doubles */
+    QUICK_PENALTIES = 4,          /* each further penalty in a row doubles the hold-down time */
+    SLOWEST_PENALTY = 12,         /* the penalty in a row at which the doubling stops */
+    STRIKES_OF_A_RATE = 4, /* refusals in a row that show a limit on the rate of connections */
 };
+
+/* The values of report.node. */
+enum { FROM_WORKER = 0, FROM_BRIDGE = 1 };
+
+/* Return the index of the counter that a report is about. The lower half of counter_unique_id() is
+ * that index plus 1. The counter may have been evicted since. */
+static uint32_t counter_index_of(const struct report *report) {
+    return (uint32_t)report->counter - 1;
+}
 
 /* ---- deciding ---- */
 
-/* Return whether enough connections of this counter were refused since then.
- * @param open  the counter's open connections; raised to the most that a reply has seen */
-static bool has_enough_refusals_to_throttle(const struct segment *segment, uint64_t counter,
-                                            uint64_t since, uint32_t *open) {
-    uint64_t tag[REFUSALS_NEEDED];
-    uint32_t tags = 0;
+/* Go through the reports about a counter from the time `since` on.
+ * @param counter_id  its counter_unique_id()
+ * @param open        its open connections; raised to the highest number that a report has seen
+ * @return whether enough different connections were refused for a throttle */
+static bool weigh_recent_refusals(const struct segment *segment, uint64_t counter_id,
+                                  uint64_t since, uint32_t *open) {
+    uint64_t refused_tags[REFUSALS_NEEDED];
+    uint32_t refused = 0;
 
     for (uint32_t i = 0; i < REPORTS; i++) {
-        struct report note;
-        if (atomic_copy_load_row(&note, segment->reports[i].word, sizeof note) == 0 ||
-            note.counter != counter || note.at < since) {
+        struct report report;
+        if (atomic_copy_load_row(&report, segment->reports[i].word, sizeof report) == 0 ||
+            report.counter != counter_id || report.at < since) {
             continue;
         }
 
-        *open = MAX(note.in_use, *open);
+        *open = MAX(report.in_use, *open);
 
         /* Each connection counts once, however often it was refused. */
         bool is_repeat = false;
-        for (uint32_t t = 0; t < tags; t++) {
-            is_repeat = is_repeat || tag[t] == note.tag;
+        for (uint32_t t = 0; t < refused; t++) {
+            if (!is_repeat && refused_tags[t] == report.tag) {
+                is_repeat = true;
+            }
         }
-        if (!is_repeat && tags < REFUSALS_NEEDED) {
-            tag[tags++] = note.tag;
+        if (!is_repeat && refused < REFUSALS_NEEDED) {
+            refused_tags[refused] = report.tag;
+            refused++;
         }
     }
 
     /* A sender with few connections does not try often enough to get more refusals in time. */
-    return tags >= (*open <= FEW_CONNECTIONS ? REFUSALS_NEEDED_OF_FEW : REFUSALS_NEEDED);
+    const uint32_t needed = *open <= FEW_CONNECTIONS ? REFUSALS_NEEDED_OF_FEW : REFUSALS_NEEDED;
+    return refused >= needed;
 }
 
-/* Return how many of this node's connections to the counter the receiver has not refused. */
+/* Return how many of this node's open connections under a counter the receiver has not refused.
+ * @param latest  the report that is being made, which is not in the ring yet
+ * @param limit   the counter's limit in force, which may be SLOTSHARE_UNLIMITED */
 static uint32_t count_local_accepted_connections(const struct segment *segment, uint32_t index,
                                                  const struct report *latest, int32_t limit) {
-    uint32_t record[REPORTS + 1] = {latest->record};
-    uint32_t refused = latest->record != 0;
+    uint32_t refused_records[REPORTS + 1] = {latest->record};
+    uint32_t refused = latest->record != 0 ? 1 : 0;
 
     /* Collect the slot records of the refused connections that are still open, each only once. */
     for (uint32_t i = 0; i < REPORTS; i++) {
-        struct report note;
+        struct report report;
         bool is_refused =
-            atomic_copy_load_row(&note, segment->reports[i].word, sizeof note) != 0 &&
-            note.counter == latest->counter && note.at + WITHIN_MS > latest->at &&
-            slot_is_held(segment, (slotshare_slot){.record = note.record - 1, .tag = note.tag});
+            atomic_copy_load_row(&report, segment->reports[i].word, sizeof report) != 0 &&
+            report.counter == latest->counter && report.at + REFUSAL_LIFETIME_MS > latest->at &&
+            slot_is_held(segment, (slotshare_slot){.record = report.record - 1, .tag = report.tag});
         for (uint32_t r = 0; r < refused; r++) {
-            is_refused = is_refused && record[r] != note.record;
+            if (is_refused && refused_records[r] == report.record) {
+                is_refused = false; /* it is in the list already */
+            }
         }
         if (is_refused) {
-            record[refused++] = note.record;
+            refused_records[refused] = report.record;
+            refused++;
         }
     }
 
     const uint32_t in_use = (uint32_t)counter_in_use(segment, &segment->counters[index]);
     if (refused == 0 && in_use >= (uint32_t)limit) {
-        refused = 1; /* its slot was released, and the next connection has taken it */
+        refused = 1; /* the refused slot was released, and the next connection has taken it */
     }
     return in_use > refused ? cap_min(in_use - refused, CONF_LIMIT_MAX) : 0;
 }
 
-/* Return the time from which replies count again after this throttle. */
-static uint64_t end_of_throttle_hold_down(const struct conf_override *found, bool observed) {
-    const uint64_t step = found->over ? throttle_tombstone_ms(found) : back_off_step_ms(found);
-    const uint64_t began = found->ms > step ? found->ms - step : 0;
+/* Return the time from which replies count again after this throttle, on clock_boot().
+ * @param observed  the counter's limit is not enforced */
+static uint64_t end_of_throttle_hold_down(const struct conf_override *throttle, bool observed) {
+    /* throttle->ms is the end of its present step, or of its tombstone. */
+    const uint64_t step_ms =
+        throttle->over ? throttle_tombstone_ms(throttle) : back_off_step_ms(throttle);
+    const uint64_t began = throttle->ms > step_ms ? throttle->ms - step_ms : 0;
 
-    if (found->over || back_off_state_of(found) == BACK_OFF_PROBING ||
-        back_off_is_adaptive(found->lowered.by)) {
+    if (throttle->over || back_off_state_of(throttle) == BACK_OFF_PROBING ||
+        back_off_is_adaptive(throttle->lowered.by)) {
         return began + (observed ? HOLD_DOWN_MS : 0);
     }
 
     /* After a penalty, wait an eighth of its step, and longer if it is one of many in a row. */
-    const uint32_t penalties = MIN(found->lowered.times, SLOWEST_PENALTY);
-    const uint64_t hold_down_ms = MIN(step / 8, HOLD_DOWN_MS);
+    const uint32_t penalties = MIN(throttle->lowered.times, SLOWEST_PENALTY);
+    const uint64_t hold_down_ms = MIN(step_ms / 8, HOLD_DOWN_MS);
     const uint32_t doublings = penalties > QUICK_PENALTIES ? penalties - QUICK_PENALTIES : 0;
     return began + (hold_down_ms << doublings);
 }
 
 /* Return whether the reply in a row of the ring can still lead to a throttle. */
 static bool reply_can_still_throttle(const struct segment *segment, uint32_t row, uint64_t now) {
-    struct report note;
+    struct report report;
     struct conf_override throttle;
-    if (atomic_copy_load_row(&note, segment->reports[row].word, sizeof note) == 0 ||
-        note.at + WITHIN_MS < now) {
+    if (atomic_copy_load_row(&report, segment->reports[row].word, sizeof report) == 0 ||
+        report.at + REFUSAL_LIFETIME_MS < now) {
         return false;
     }
 
     /* Its counter must still exist, and the reply must be later than any hold-down time. */
-    const uint32_t index = (uint32_t)note.counter - 1;
+    const uint32_t index = counter_index_of(&report);
     return counter_at(segment, index) != NULL &&
-           counter_unique_id(segment, index) == note.counter &&
+           counter_unique_id(segment, index) == report.counter &&
            (!throttle_read(segment, index, &throttle) ||
-            note.at > end_of_throttle_hold_down(&throttle, false));
+            report.at > end_of_throttle_hold_down(&throttle, /* observed = */ false));
 }
 
 uint32_t back_off_count_unexpired_replies(const struct segment *segment) {
@@ -163,10 +201,24 @@ bool back_off_apply(const struct segment *segment, uint32_t index,
     return true;
 }
 
-/* An operator's override is left alone. A closed limit says nothing about what was open before it
- * closed. */
+/* Return whether replies may lower this limit. They may not if back_off is off or an operator
+ * has overridden it. Nor may they if it is 0, because a closed limit says nothing about what was
+ * open before it closed. */
 static bool replies_may_throttle(const struct ruleset_match *match) {
     return !match->overridden && match->limit != 0 && match->back_off.seconds != 0;
+}
+
+/* Add the cause and the wall-clock times to a throttle that back_off_lower_limit() has computed. */
+static void note_cause_of_throttle(struct conf_override *throttle,
+                                   const struct ruleset_match *match, const char *node,
+                                   const struct report *report) {
+    throttle->over = match->observed;
+    throttle->lowered.goal = match->limit;
+    throttle->lowered.at = (uint64_t)time(NULL);
+    throttle->until = throttle->lowered.at + back_off_step_ms(throttle) / 1000;
+    (void)snprintf(throttle->lowered.node, sizeof throttle->lowered.node, "%.*s",
+                   SLOTSHARE_BINDING_MAX, node);
+    memcpy(throttle->lowered.reply, report->reply, sizeof report->reply);
 }
 
 /* Store a reply to a counter, and throttle that counter if there are enough. For a limit that is
@@ -174,13 +226,13 @@ static bool replies_may_throttle(const struct ruleset_match *match) {
  * @param node  the member that got the reply */
 static void record_reply_and_throttle(const struct segment *segment, const struct ruleset *rules,
                                       const struct ruleset_match *match, uint32_t index,
-                                      const char *node, struct report *note) {
-    struct conf_override next;
-    const bool has_throttle = throttle_read(segment, index, &next);
-    const bool is_throttled = has_throttle && !next.over;
+                                      const char *node, struct report *report) {
+    struct conf_override throttle;
+    const bool has_throttle = throttle_read(segment, index, &throttle);
+    const bool is_throttled = has_throttle && !throttle.over;
     const uint64_t now = clock_boot();
     const uint64_t hold_down_end =
-        has_throttle ? end_of_throttle_hold_down(&next, match->observed) : 0;
+        has_throttle ? end_of_throttle_hold_down(&throttle, match->observed) : 0;
     struct back_off_refusal refusal = {.by = match->back_off,
                                        .open = throttle_count_open_connections(segment, index),
                                        .shared = ruleset_summary(rules).clustered &&
@@ -188,56 +240,56 @@ static void record_reply_and_throttle(const struct segment *segment, const struc
                                                  !match->observed,
                                        .now = now};
 
-    /* A throttle that learns needs no further proof, so only the node that gets a reply acts on
-     * it. */
-    const bool is_learning =
-        is_throttled && back_off_is_adaptive(next.lowered.by) && back_off_is_adaptive(refusal.by);
-    if (!replies_may_throttle(match) || (is_throttled && !conf_override_is_back_off(&next)) ||
-        note->at < hold_down_end || (is_learning && note->node != 0)) {
-        caps_apply_throttle(segment, index); /* in case its process has died before it did so */
+    /* Once an adaptive throttle is in force, each single reply changes it. So only the node that
+     * got the reply acts on it. */
+    const bool is_learning = is_throttled && back_off_is_adaptive(throttle.lowered.by) &&
+                             back_off_is_adaptive(refusal.by);
+
+    /* Ignore the reply also if an operator has set the throttle, and during the hold-down time. */
+    if (!replies_may_throttle(match) || (is_throttled && !conf_override_is_back_off(&throttle)) ||
+        report->at < hold_down_end || (is_learning && report->node != FROM_WORKER)) {
+        caps_apply_throttle(segment, index); /* the process that stored it may have died first */
         return;
     }
 
     /* Begin from the throttle in force, but never above the configured limit. */
     if (!is_throttled) {
-        next = (struct conf_override){.limit = match->limit, .last = next.last};
+        throttle = (struct conf_override){.limit = match->limit, .last = throttle.last};
     }
-    next.limit =
-        cap_decode_limit(cap_min(cap_encode_limit(next.limit), cap_encode_limit(match->limit)));
+    throttle.limit =
+        cap_decode_limit(cap_min(cap_encode_limit(throttle.limit), cap_encode_limit(match->limit)));
 
-    /* Complete the reply, and put it into the ring. */
-    refusal.open = note->in_use = MAX(note->in_use, refusal.open);
-    note->counter = counter_unique_id(segment, index);
-    refusal.accepted = count_local_accepted_connections(segment, index, note, next.limit);
-    if (refusal.shared && back_off_is_adaptive(refusal.by) && note->node == 0) {
-        note->accepted = refusal.accepted + 1;
+    /* Complete the report, and put it into the ring. */
+    report->in_use = MAX(report->in_use, refusal.open);
+    refusal.open = report->in_use;
+    report->counter = counter_unique_id(segment, index);
+    refusal.accepted = count_local_accepted_connections(segment, index, report, throttle.limit);
+    if (refusal.shared && back_off_is_adaptive(refusal.by) && report->node == FROM_WORKER) {
+        report->accepted = refusal.accepted + 1;
     }
     const uint64_t number = claim_row_in_reply_ring(segment, now);
-    atomic_copy_store_row(segment->reports[number % REPORTS].word, number, note, sizeof *note);
+    atomic_copy_store_row(segment->reports[number % REPORTS].word, number, report, sizeof *report);
     doorbell_ring(segment->header);
 
     /* Decide, by the replies that are recent and came after the hold-down time. */
-    const uint64_t since = now > hold_down_end + WITHIN_MS ? now - WITHIN_MS : hold_down_end;
-    const bool is_proven = is_learning || has_enough_refusals_to_throttle(segment, note->counter,
-                                                                          since, &refusal.open);
+    const uint64_t since =
+        now > hold_down_end + REFUSAL_LIFETIME_MS ? now - REFUSAL_LIFETIME_MS : hold_down_end;
+    const bool is_proven =
+        is_learning || weigh_recent_refusals(segment, report->counter, since, &refusal.open);
     refusal.open = cap_min(refusal.open, CONF_LIMIT_MAX);
-    if (!is_proven || !back_off_lower_limit(&next, &refusal)) {
-        caps_apply_throttle(segment, index); /* so that note->accepted takes effect */
+    if (!is_proven || !back_off_lower_limit(&throttle, &refusal)) {
+        caps_apply_throttle(segment, index); /* so that report->accepted takes effect */
         return;
     }
 
-    next.over = match->observed;
-    next.lowered.goal = match->limit;
-    next.lowered.at = (uint64_t)time(NULL);
-    next.until = next.lowered.at + back_off_step_ms(&next) / 1000;
-    (void)snprintf(next.lowered.node, sizeof next.lowered.node, "%.*s", SLOTSHARE_BINDING_MAX,
-                   node);
-    memcpy(next.lowered.reply, note->reply, sizeof note->reply);
-    if (!back_off_apply(segment, index, &next, false)) {
+    note_cause_of_throttle(&throttle, match, node, report);
+    if (!back_off_apply(segment, index, &throttle, /* received = */ false)) {
         caps_apply_throttle(segment, index);
     }
 }
 
+/* Return whether the configuration still lets a throttle that replies have caused lower this
+ * limit. */
 static bool config_allows_throttle(const struct ruleset_match *match,
                                    const struct conf_override *throttle) {
     if (match->overridden || match->observed || match->back_off.seconds == 0) {
@@ -247,21 +299,22 @@ static bool config_allows_throttle(const struct ruleset_match *match,
 }
 
 bool back_off_correct_throttle(const struct segment *segment, const struct throttle_entry *found) {
-    struct conf_override next = found->override;
+    struct conf_override throttle = found->override;
     struct ruleset_match match;
-    uint64_t rules;
+    uint64_t rules_generation;
 
-    if (next.over || !conf_override_is_back_off(&next)) {
+    if (throttle.over || !conf_override_is_back_off(&throttle)) {
         return false;
     }
 
-    if (caps_resolve_counter(segment, next.counter, &match, &rules) != SLOTSHARE_OK ||
-        !config_allows_throttle(&match, &next)) {
-        next = (struct conf_override){.over = true, .last = next.last};
-        return back_off_apply(segment, found->index, &next, false);
+    if (caps_resolve_counter(segment, throttle.counter, &match, &rules_generation) !=
+            SLOTSHARE_OK ||
+        !config_allows_throttle(&match, &throttle)) {
+        throttle = (struct conf_override){.over = true, .last = throttle.last};
+        return back_off_apply(segment, found->index, &throttle, /* received = */ false);
     }
 
-    if (back_off_is_adaptive(next.lowered.by)) {
+    if (back_off_is_adaptive(throttle.lowered.by)) {
         const bool changed = throttle_note_open_connections(segment, found->index);
         if (changed) {
             caps_apply_throttle(segment, found->index);
@@ -270,158 +323,172 @@ bool back_off_correct_throttle(const struct segment *segment, const struct throt
     }
 
     /* Raise a first penalty that has just begun, if the other nodes had more connections open. */
-    const bool is_first_penalty = next.lowered.times == 1 && next.lowered.bad == 0;
+    const bool is_first_penalty = throttle.lowered.times == 1 && throttle.lowered.bad == 0;
     if (!is_first_penalty ||
-        (int64_t)clock_boot() >= back_off_step_began_ms(&next) + BACK_OFF_SUM_MS) {
+        (int64_t)clock_boot() >= back_off_step_began_ms(&throttle) + BACK_OFF_SUM_MS) {
         return false;
     }
 
     const uint32_t open = cap_min(throttle_count_open_connections(segment, found->index),
                                   cap_encode_limit(match.limit));
-    next.limit = (int32_t)((uint64_t)open * next.lowered.by.percent / 100);
-    if (next.limit <= found->override.limit) {
+    throttle.limit = (int32_t)((uint64_t)open * throttle.lowered.by.percent / 100);
+    if (throttle.limit <= found->override.limit) {
         return false;
     }
-    return back_off_apply(segment, found->index, &next, false);
+    return back_off_apply(segment, found->index, &throttle, /* received = */ false);
 }
 
 /* ---- reporting ---- */
 
-/* Find the limit that a reply fits best. A counter without a limit comes last, and only if no
- * limit but a quota counts the connection. Of equal rate limits, that with the shortest window fits
- * best.
- * @param limited  set if a limit other than a quota counts the connection
- * @return its rank; 0: none fits */
+/* Find the limit among `matches` that a reply fits best. A counter without a limit is a
+ * candidate only if nothing but quotas limits the connection. Of rate limits that fit equally,
+ * that with the shortest window wins.
+ * @param has_limit  set if one of `matches` is a limit other than a quota. It is never cleared,
+ *                   so it accumulates over the calls for one connection
+ * @param best       gets the limit, unless the result is 0
+ * @return how well it fits, as back_off_score_limit_to_throttle(); 0: none fits */
 static unsigned choose_limit_to_throttle(const struct ruleset *rules,
                                          const struct ruleset_matches *matches, bool is_too_fast,
-                                         bool is_relay, bool *limited,
+                                         bool is_relay, bool *has_limit,
                                          const struct ruleset_match **best) {
     for (uint32_t i = 0; i < matches->count; i++) {
         const struct ruleset_match *match = &matches->match[i];
         const bool is_quota = match->back_off.seconds != 0 &&
                               !back_off_applies_to_window(match->seconds, match->back_off);
-        *limited = *limited || (match->limit >= 0 && !is_quota);
+        *has_limit = *has_limit || (match->limit >= 0 && !is_quota);
     }
 
-    unsigned best_rank = 0;
+    unsigned best_score = 0;
     for (uint32_t i = 0; i < matches->count; i++) {
         const struct ruleset_match *match = &matches->match[i];
-        const bool is_candidate = match->limit >= 0 || (!*limited && match->option == CONF_OPEN);
+        const bool is_candidate = match->limit >= 0 || (!*has_limit && match->option == CONF_OPEN);
 
-        unsigned rank = 0;
+        unsigned score = 0;
         if (is_candidate) {
-            rank = back_off_score_limit_to_throttle(rules, match, is_too_fast, is_relay);
+            score = back_off_score_limit_to_throttle(rules, match, is_too_fast, is_relay);
         }
 
         const bool has_shorter_window =
-            rank == best_rank && rank > 0 && match->seconds < (*best)->seconds;
-        if (rank > best_rank || has_shorter_window) {
+            score == best_score && score > 0 && match->seconds < (*best)->seconds;
+        if (score > best_score || has_shorter_window) {
             *best = match;
         }
-        best_rank = MAX(rank, best_rank);
+        best_score = MAX(score, best_score);
     }
-    return best_rank;
+    return best_score;
 }
 
-/* By default, a throttle learns a number of open connections, and a pace answers all else. */
+/* Return whether a complaint about this limit leads to a throttle, and not to a pace. A penalty
+ * answers every complaint. An adaptive throttle can learn only a number of open connections. */
 static bool is_answered_by_throttle(const struct ruleset_match *match, bool is_too_fast) {
     return !back_off_is_adaptive(match->back_off) ||
            (!is_too_fast && !conf_is_rate_limit(match->option));
 }
 
 /* Some receivers use the same words for a limit on the rate of connections as for one on their
- * number. So if a throttle has not helped, a refusal while no connection is accepted counts for the
- * pace, too. Once even single probes are refused, what the throttle has learned is wrong.
- * @return true: the receiver limits the rate */
+ * number. So if a counter is or was throttled, a temporary refusal while no connection is
+ * accepted also counts as a strike against the pace. After STRIKES_OF_A_RATE in a row, what the
+ * throttle has learned is wrong, and it is ended.
+ * @param report  gets the counter's id
+ * @return true: the receiver limits the rate, so the reply must not throttle the counter */
 static bool pace_if_none_is_accepted(const struct segment *segment,
                                      const struct slotshare_connection *connection, uint32_t index,
-                                     struct pacing_reply full_reply, struct report *note) {
+                                     struct pacing_reply full_reply, struct report *report) {
     struct conf_override throttle;
     const uint32_t in_use = (uint32_t)counter_in_use(segment, &segment->counters[index]);
 
-    note->counter = counter_unique_id(segment, index);
-    if (note->reply[0] == '5' || !throttle_read(segment, index, &throttle)) {
+    report->counter = counter_unique_id(segment, index);
+    const bool is_permanent = report->reply[0] == '5';
+    if (is_permanent || !throttle_read(segment, index, &throttle)) {
         return false;
     }
 
     const int32_t limit = throttle.over ? SLOTSHARE_UNLIMITED : throttle.limit;
     if (throttle_count_open_connections(segment, index) > in_use ||
-        count_local_accepted_connections(segment, index, note, limit) > 0) {
+        count_local_accepted_connections(segment, index, report, limit) > 0) {
         return false;
     }
-    if (pacing_note_refusal(segment, connection, note, full_reply, false) < STRIKES_OF_A_RATE) {
+    if (pacing_note_refusal(segment, connection, report, full_reply, /* is_block = */ false) <
+        STRIKES_OF_A_RATE) {
         return false;
     }
 
     if (!throttle.over && back_off_is_adaptive(throttle.lowered.by)) {
         throttle = (struct conf_override){.over = true, .last = throttle.last};
-        (void)back_off_apply(segment, index, &throttle, false);
+        (void)back_off_apply(segment, index, &throttle, /* received = */ false);
     }
     return true;
 }
+
+/* The two sets of limits that a reply can be about. */
+enum { OF_CONNECTION, OF_MESSAGE, LIMIT_SETS };
 
 /* Throttle the counter that a reply is about, or else slow its receiver. If a rate limit of
  * connections and one of messages fit equally well, throttle both.
  * @return SLOTSHARE_OK; as caps_resolve_connection() */
 static int throttle_for_reply(const struct segment *segment,
                               const struct slotshare_connection *connection, bool is_too_fast,
-                              struct pacing_reply full_reply, const struct report *note) {
-    /* In these arrays, 0 is for the limits of the connection, and 1 for those of a message. */
-    struct ruleset_matches matches[2];
-    const struct ruleset_match *best[2] = {NULL, NULL};
-    unsigned rank[2];
-    bool limited = false;
+                              struct pacing_reply full_reply, const struct report *report) {
+    struct ruleset_matches matches[LIMIT_SETS];
+    const struct ruleset_match *best[LIMIT_SETS] = {NULL, NULL};
+    unsigned score[LIMIT_SETS];
+    bool has_limit = false;
     struct ruleset rules;
 
-    for (int message = 1; message >= 0; message--) {
-        uint64_t generation;
-        const int result = caps_resolve_connection(segment, connection, message != 0,
-                                                   &matches[message], &generation);
+    /* Find the best limit of each set. The message's come first, because whether they limit
+     * anything decides if a connection's counter without a limit is a candidate. */
+    for (int set = OF_MESSAGE; set >= OF_CONNECTION; set--) {
+        uint64_t rules_generation;
+        const int result = caps_resolve_connection(segment, connection, set != OF_CONNECTION,
+                                                   &matches[set], &rules_generation);
         if (result != SLOTSHARE_OK) {
             return result;
         }
 
-        rules = segment_rules_of_generation(segment, generation);
-        rank[message] = choose_limit_to_throttle(&rules, &matches[message], is_too_fast,
-                                                 full_reply.is_relay, &limited, &best[message]);
+        rules = segment_rules_of_generation(segment, rules_generation);
+        score[set] = choose_limit_to_throttle(&rules, &matches[set], is_too_fast,
+                                              full_reply.is_relay, &has_limit, &best[set]);
     }
 
-    bool needs_pace = is_too_fast || best[0] != NULL || best[1] != NULL;
-    for (int i = 0; i < 2; i++) {
-        struct report copy = *note;
+    /* Throttle the better of the two, or both. The pace is for a reply that no throttle answers. */
+    bool needs_pace = is_too_fast || best[OF_CONNECTION] != NULL || best[OF_MESSAGE] != NULL;
+    for (int set = 0; set < LIMIT_SETS; set++) {
+        const int other_set = OF_MESSAGE - set;
+        struct report own_report = *report;
         uint32_t index;
         uint32_t generation;
-        if (best[i] == NULL || rank[i] < rank[1 - i]) {
+        if (best[set] == NULL || score[set] < score[other_set]) {
             continue;
         }
-        if (!is_answered_by_throttle(best[i], is_too_fast)) {
+        if (!is_answered_by_throttle(best[set], is_too_fast)) {
             continue;
         }
 
         needs_pace = false;
-        if (counter_find(segment, best[i]->counter, best[i]->length, &index, &generation) !=
+        if (counter_find(segment, best[set]->counter, best[set]->length, &index, &generation) !=
             SLOTSHARE_OK) {
             continue;
         }
 
-        if (back_off_is_adaptive(best[i]->back_off) &&
-            pace_if_none_is_accepted(segment, connection, index, full_reply, &copy)) {
+        if (back_off_is_adaptive(best[set]->back_off) &&
+            pace_if_none_is_accepted(segment, connection, index, full_reply, &own_report)) {
             continue;
         }
-        record_reply_and_throttle(segment, &rules, best[i], index, ruleset_summary(&rules).node,
-                                  &copy);
+        record_reply_and_throttle(segment, &rules, best[set], index, ruleset_summary(&rules).node,
+                                  &own_report);
     }
 
     if (needs_pace) {
-        (void)pacing_note_refusal(segment, connection, note, full_reply, false);
+        (void)pacing_note_refusal(segment, connection, report, full_reply, /* is_block = */ false);
     }
     return SLOTSHARE_OK;
 }
 
-/* @param note  has the fields that tell connections apart
+/* Classify a reply, and act on it.
+ * @param report  has only `tag` and `record`, which identify the connection
  * @return as slotshare_report_closed() */
 static int report_reply(slotshare *handle, const struct slotshare_connection *connection,
-                        struct report note, bool is_relay, const char *reply) {
+                        struct report report, bool is_relay, const char *reply) {
     if (connection == NULL || reply == NULL) {
         return SLOTSHARE_EINVAL;
     }
@@ -435,16 +502,17 @@ static int report_reply(slotshare *handle, const struct slotshare_connection *co
     const enum reply_meaning meaning = reply_classify(&rules, reply, NULL);
     const bool is_too_fast = meaning == REPLY_TOO_FAST;
 
-    note.at = clock_boot();
-    back_off_sanitize_reply(note.reply, reply);
-    const struct pacing_reply full_reply = {reply, is_relay};
+    report.at = clock_boot();
+    back_off_sanitize_reply(report.reply, reply);
+    const struct pacing_reply full_reply = {.text = reply, .is_relay = is_relay};
 
-    struct ruleset_matches names; /* resolved only to check them */
+    struct ruleset_matches unused;
     int result;
     if (is_too_fast || meaning == REPLY_TOO_MANY) {
-        result = throttle_for_reply(segment, connection, is_too_fast, full_reply, &note);
+        result = throttle_for_reply(segment, connection, is_too_fast, full_reply, &report);
     } else {
-        result = caps_resolve_connection(segment, connection, false, &names, NULL);
+        /* Only check the connection's names, so that the errors are the same for all replies. */
+        result = caps_resolve_connection(segment, connection, /* message = */ false, &unused, NULL);
     }
     if (result != SLOTSHARE_OK) {
         return result;
@@ -452,8 +520,9 @@ static int report_reply(slotshare *handle, const struct slotshare_connection *co
 
     if (meaning == REPLY_BLOCKED) {
         blocking_receiver_record(segment, connection, reply);
-        if (reply[0] == '4') {
-            (void)pacing_note_refusal(segment, connection, &note, full_reply, true);
+        if (reply[0] == '4') { /* a temporary block also slows the mail */
+            (void)pacing_note_refusal(segment, connection, &report, full_reply,
+                                      /* is_block = */ true);
         }
     }
 
@@ -464,7 +533,7 @@ static int report_reply(slotshare *handle, const struct slotshare_connection *co
 }
 
 int slotshare_report_for(slotshare *handle, const slotshare_slot *slot,
-                         const struct slotshare_connection *message, unsigned flags,
+                         const struct slotshare_connection *connection, unsigned flags,
                          const char *reply) {
     const unsigned known_flags = SLOTSHARE_REPORT_RELAY | SLOTSHARE_REPORT_ACCEPTED;
     if (handle == NULL || (flags & ~known_flags) != 0) {
@@ -474,39 +543,50 @@ int slotshare_report_for(slotshare *handle, const slotshare_slot *slot,
         return SLOTSHARE_ESTALE;
     }
     if ((flags & SLOTSHARE_REPORT_ACCEPTED) != 0) {
-        return blocking_receiver_forget(&handle->segment, message);
+        return blocking_receiver_forget(&handle->segment, connection);
     }
 
-    struct report note = {0};
+    struct report report = {0};
     if (slot != NULL) {
-        note.tag = slot->tag;
-        note.record = (uint32_t)slot->record + 1;
+        report.tag = slot->tag;
+        report.record = (uint32_t)slot->record + 1;
     } else {
-        /* relaxed: any number that no other report has */
-        note.tag = atomic_load_explicit(&handle->segment.header->reports, memory_order_relaxed);
+        /* Without a slot, any number that no other report has identifies the connection.
+         * relaxed: no other data depends on it */
+        report.tag = atomic_load_explicit(&handle->segment.header->reports, memory_order_relaxed);
     }
-    return report_reply(handle, message, note, (flags & SLOTSHARE_REPORT_RELAY) != 0, reply);
+    return report_reply(handle, connection, report, (flags & SLOTSHARE_REPORT_RELAY) != 0, reply);
 }
 
 int slotshare_report(slotshare *handle, slotshare_slot slot, const char *reply) {
-    char text[SLOTSHARE_NAMES_MAX + 3];
+    char names[SLOTSHARE_NAMES_MAX + 3]; /* the room that read_connection_names() needs */
     struct slotshare_connection connection;
 
     if (handle == NULL) {
         return SLOTSHARE_EINVAL;
     }
-    if (!read_connection_names(&handle->segment, slot, text, &connection)) {
+    if (!read_connection_names(&handle->segment, slot, names, &connection)) {
         return SLOTSHARE_ESTALE;
     }
-    return slotshare_report_for(handle, &slot, &connection, 0, reply);
+    return slotshare_report_for(handle, &slot, &connection, /* flags = */ 0, reply);
 }
 
 int slotshare_report_closed(slotshare *handle, const struct slotshare_connection *connection,
                             const char *reply) {
-    return slotshare_report_for(handle, NULL, connection, 0, reply);
+    return slotshare_report_for(handle, /* slot = */ NULL, connection, /* flags = */ 0, reply);
 }
 
 /* ---- in a cluster ---- */
+
+/* Return whether the counter of a report still exists, and is one that the cluster shares.
+ * @param name  gets the counter's name */
+static bool read_shared_counter_name(const struct segment *segment, uint32_t index,
+                                     const struct report *report, char *name) {
+    if (counter_at(segment, index) == NULL || counter_name(segment, index, name) <= 0) {
+        return false;
+    }
+    return counter_unique_id(segment, index) == report->counter && name_is_shared_counter(name);
+}
 
 void back_off_visit_new_replies(const struct segment *segment, uint64_t *seen,
                                 back_off_visitor visit, void *arg) {
@@ -515,22 +595,23 @@ void back_off_visit_new_replies(const struct segment *segment, uint64_t *seen,
     const uint64_t now = clock_boot();
 
     for (uint32_t i = 0; last != *seen && i < REPORTS; i++) {
-        struct report note;
+        struct report report;
         char name[SLOTSHARE_COUNTER_MAX + 1];
-        const uint64_t number = atomic_copy_load_row(&note, segment->reports[i].word, sizeof note);
-        const uint32_t index = (uint32_t)note.counter - 1;
-        note.reply[CONF_REPLY_MAX] = '\0';
+        const uint64_t number =
+            atomic_copy_load_row(&report, segment->reports[i].word, sizeof report);
+        const uint32_t index = counter_index_of(&report);
+        report.reply[CONF_REPLY_MAX] = '\0';
 
-        /* Only new replies to this host's own workers, about counters that still exist and that the
-         * cluster shares. */
-        if (number > *seen && number <= last && note.node == 0 &&
-            counter_at(segment, index) != NULL && counter_name(segment, index, name) > 0 &&
-            counter_unique_id(segment, index) == note.counter && name_is_shared_counter(name)) {
+        /* Visit only new reports of this host's own workers. */
+        if (number <= *seen || number > last || report.node != FROM_WORKER) {
+            continue;
+        }
+        if (read_shared_counter_name(segment, index, &report, name)) {
             visit(&(struct back_off_report){.counter = name,
-                                            .in_use = cap_min(note.in_use, CONF_LIMIT_MAX),
-                                            .connection = note.tag,
-                                            .age_ms = now > note.at ? now - note.at : 0,
-                                            .reply = note.reply},
+                                            .in_use = cap_min(report.in_use, CONF_LIMIT_MAX),
+                                            .connection = report.tag,
+                                            .age_ms = now > report.at ? now - report.at : 0,
+                                            .reply = report.reply},
                   arg);
         }
     }
@@ -542,21 +623,22 @@ void back_off_add_reported_reply(const struct segment *segment, uint32_t index, 
     const uint64_t now = clock_boot();
     const struct ruleset rules = segment_rules(segment, NULL);
     struct ruleset_match match;
-    struct report note = {.tag = report->connection,
-                          .at = now > report->age_ms ? now - report->age_ms : 0,
-                          .node = 1,
-                          .in_use = report->in_use};
+    struct report stored = {.tag = report->connection,
+                            .at = now > report->age_ms ? now - report->age_ms : 0,
+                            .node = FROM_BRIDGE,
+                            .in_use = report->in_use};
 
-    back_off_sanitize_reply(note.reply, report->reply);
+    back_off_sanitize_reply(stored.reply, report->reply);
     if (ruleset_resolve_counter(&rules, report->counter, &match) != SLOTSHARE_OK ||
-        back_off_score_limit_to_throttle(&rules, &match, true, false) == 0) {
+        back_off_score_limit_to_throttle(&rules, &match, /* fast = */ true,
+                                         /* is_relay = */ false) == 0) {
         return;
     }
 
-    /* Only the beginning of the reply is known here. If that does not tell "too many" from "too
-     * fast", nothing is learned from it, and the host that got it decides. */
-    const enum reply_meaning meaning = reply_classify(&rules, note.reply, NULL);
+    /* Only the beginning of the reply is known here. Unless that clearly means "too many", treat it
+     * as "too fast". An adaptive throttle then ignores it, and the host that got it decides. */
+    const enum reply_meaning meaning = reply_classify(&rules, stored.reply, NULL);
     if (is_answered_by_throttle(&match, meaning != REPLY_TOO_MANY)) {
-        record_reply_and_throttle(segment, &rules, &match, index, node, &note);
+        record_reply_and_throttle(segment, &rules, &match, index, node, &stored);
     }
 }

@@ -2,14 +2,15 @@
 #pragma once
 /**
  * Back off when receivers reply that there are too many connections, or that mail comes too fast.
- * Unless back_off sets a penalty, the second is left to pacing.h.
+ * Unless back_off sets a penalty, "too fast" is left to pacing.h.
  *
  * slotshare_report() stores such replies in a ring in the segment. One reply proves nothing, so a
- * counter is throttled only after REFUSALS_NEEDED of its connections got one within WITHIN_MS, or
- * fewer if only few are open. From then on, a throttle that learns (policy.h) takes each reply.
- * After a penalty, connections that were opened under the previous limit say nothing about the new
- * one, so replies are ignored for a hold-down time. After QUICK_PENALTIES in a row, that time
- * doubles with each further one. A limit that an operator has overridden is left alone.
+ * counter is throttled only after REFUSALS_NEEDED of its connections got one within
+ * REFUSAL_LIFETIME_MS, or fewer if only few are open. From then on, a throttle that learns
+ * (policy.h) takes each reply. After a penalty, connections that were opened under the previous
+ * limit say nothing about the new one, so replies are ignored for a hold-down time. After
+ * QUICK_PENALTIES in a row, that time doubles with each further one. A limit that an operator has
+ * overridden is left alone.
  *
  * The process that stores the deciding reply throttles the counter (throttle.h). In a cluster,
  * bridges also forward their reports to the coordinator, where the refusals of all nodes add up.
@@ -23,8 +24,8 @@ bool back_off_apply(const struct segment *segment, uint32_t index,
 
 /**
  * Correct a throttle that a reply has caused. End it if the configuration no longer lets replies
- * throttle its counter. Show it the present use if it learns. Raise a new penalty if the other
- * nodes had more connections open than this one knew.
+ * throttle its counter. If it is adaptive, update its number of open connections. Raise a new
+ * penalty if the other nodes had more connections open than this one knew.
  * @return whether it has changed
  */
 bool back_off_correct_throttle(const struct segment *segment, const struct throttle_entry *found);
