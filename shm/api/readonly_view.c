@@ -1,6 +1,15 @@
 /* SPDX-License-Identifier: MIT */
-/* Compute for monitors what a counter's cap, share and limit are now, without changing the
- * segment. */
+/*
+ * Compute for monitors and explanations what a worker would find if it acquired a slot now.
+ *
+ * Workers update the segment lazily: they recompute a counter's *cap* (its share and reserve on
+ * this host, packed into a word) and remove expired overrides only when they need to. A reader
+ * may have no right to write, so it does the same computations on private copies, and stores
+ * nothing.
+ *
+ * Other processes change the segment meanwhile. Each value is therefore read on its own, and two
+ * of them need not fit together.
+ */
 #include "shm/api/readonly_view.h"
 
 #include <errno.h>
@@ -29,6 +38,7 @@ void readonly_open(slotshare *handle, struct readonly_view *out) {
 
     out->rules = reload_rules_without_old_overrides(handle, &size);
     if (out->rules != NULL) {
+        /* The segment alternates between two rule sets. Let both be the private copy. */
         out->segment.rules[0] = out->segment.rules[1] = out->rules;
         out->segment.rules_bytes = (uint32_t)size;
     }
@@ -72,14 +82,21 @@ int readonly_cluster_in_use(const struct counter *counter, int here) {
     return cluster > here ? cluster : here;
 }
 
-/* Add which members have not confirmed the pending rule set, as far as the segment knows. */
-static void find_unconfirmed_members(const struct segment *segment, struct slotshare_detail *out) {
+/* Count the members that the pending rule set marks as absent, and name the first of them. They
+ * have not confirmed that rule set, as far as the segment knows. */
+static void add_unconfirmed_members(const struct segment *segment, struct slotshare_detail *out) {
     const struct ruleset pending = caps_pending_rules(segment);
     struct ruleset_member member;
 
     out->flags |= SLOTSHARE_DETAIL_UNCONFIRMED;
     for (uint32_t i = 0; ruleset_member_at(&pending, i, &member); i++) {
-        if (member.absent && out->unconfirmed++ == 0) {
+        if (!member.absent) {
+            continue;
+        }
+
+        const bool is_first = out->unconfirmed == 0;
+        out->unconfirmed++;
+        if (is_first) {
             /* The bridge can replace this set meanwhile, so limit the length. */
             *stpncpy(out->unconfirmed_by, member.name, sizeof out->unconfirmed_by - 1) = '\0';
         }
@@ -90,23 +107,25 @@ void readonly_get_limit_details(const struct segment *segment, const struct rule
                                 const struct counter_setup *setup, struct slotshare_detail *out) {
     const struct ruleset rules = segment_rules_of_generation(segment, setup->rules);
 
-    struct ruleset_match now = *match;
-    now.opens_at = setup->opens_at;
-    now.utc_offset_min = setup->utc_offset_min;
-    now.until = setup->until;
-    now.base = match->overridden ? match->base : match->limit;
-    now.overridden = setup->until != 0;
+    /* The setup also knows of throttles and of limits that are not committed yet, so its times
+     * replace those of the rule. */
+    struct ruleset_match effective = *match;
+    effective.opens_at = setup->opens_at;
+    effective.utc_offset_min = setup->utc_offset_min;
+    effective.until = setup->until;
+    effective.base = match->overridden ? match->base : match->limit;
+    effective.overridden = setup->until != 0;
 
-    ruleset_get_limit_details(&rules, &now, out);
+    ruleset_get_limit_details(&rules, &effective, out);
     out->limit = caps_effective_limit(setup);
-    out->base_limit = now.base;
+    out->base_limit = effective.base;
 
     if (out->cause == SLOTSHARE_CAUSE_OVERRIDE && setup->reply[0] != '\0') {
         out->cause = SLOTSHARE_CAUSE_REPLY;
         memcpy(out->reply, setup->reply, sizeof setup->reply);
     }
     if (setup->waits) {
-        find_unconfirmed_members(segment, out);
+        add_unconfirmed_members(segment, out);
     }
 }
 
@@ -115,7 +134,10 @@ uint32_t readonly_counters_used(const struct segment *segment) {
     uint32_t count = counter_count(segment);
 
     /* `used` can be off by one, and so can have wrapped below 0. */
-    return used > INT32_MAX ? 0 : used < count ? used : count;
+    if (used > INT32_MAX) {
+        return 0;
+    }
+    return MIN(used, count);
 }
 
 uint32_t readonly_owners_used(const struct segment *segment, uint32_t first) {
@@ -130,7 +152,9 @@ int readonly_table_growth_errno(const struct segment *segment) {
     struct statvfs disk;
     const int error = (int)READ(segment->header->grow_errno);
 
-    return error == ENOSPC && statvfs(segment->path, &disk) == 0 && disk.f_bavail > 0 ? 0 : error;
+    const bool has_space_again =
+        error == ENOSPC && statvfs(segment->path, &disk) == 0 && disk.f_bavail > 0;
+    return has_space_again ? 0 : error;
 }
 
 int readonly_open_lock_file(const struct segment *segment) {
@@ -139,7 +163,7 @@ int readonly_open_lock_file(const struct segment *segment) {
 
 bool readonly_bridge_is_running(const struct segment *segment) {
     const int fd = readonly_open_lock_file(segment);
-    const bool runs = fd >= 0 && lock_range_is_held(fd, LOCK_BRIDGE, 1) == 1;
+    const bool runs = fd >= 0 && lock_range_is_held(fd, LOCK_BRIDGE, /* count = */ 1) == 1;
     close_keeping_errno(fd);
     return runs;
 }

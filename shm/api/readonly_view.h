@@ -17,6 +17,7 @@ struct readonly_view {
     void *rules;            /**< without such overrides; NULL: the segment's own rules */
 };
 
+/** Make a view of the segment of a handle. It cannot fail. Call readonly_close() afterwards. */
 void readonly_open(slotshare *handle, struct readonly_view *out);
 void readonly_close(struct readonly_view *view);
 

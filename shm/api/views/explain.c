@@ -1,8 +1,17 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * slotshare_explain() and its relatives: say whether a connection would get a slot now, which
- * limits apply to it, and which of them is in the way. Nothing is acquired, so a read-only handle
- * is enough. The segment may be damaged, so each index that is read from it is checked.
+ * limits apply to it, and which of them is in the way.
+ *
+ * An explanation is built in three steps:
+ *
+ *   1. explain_limit() fills in a struct slotshare_limit for each limit, and collects the further
+ *      facts that its reason needs in a struct limit_facts.
+ *   2. add_limit_to_explanation() keeps the *decisive* limit: which best explains the answer.
+ *   3. finish_explanation() puts the reason for the decision of that limit into words.
+ *
+ * Nothing is acquired, so a read-only handle is enough, and the answer can be out of date at
+ * once. The segment may be damaged, so each index that is read from it is checked.
  */
 #include <inttypes.h>
 #include <stdio.h>
@@ -31,8 +40,9 @@ enum { RECLAIM_MS = 1000 };
 
 /* ---- full tables ---- */
 
-/* Can this process acquire a slot of this chunk? If the table is full, chunks of dead processes are
- * reclaimed. */
+/* Return whether this process could get a slot record from a chunk. A chunk belongs to one
+ * process, and its state is 0 while it is free. The chunks of a dead process count as available,
+ * because a full table reclaims them. */
 static bool slot_chunk_is_available(const struct segment *segment, uint32_t chunk) {
     const uint64_t state = READ(segment->chunks[chunk]);
     const uint32_t leader = owner_leader(state);
@@ -40,15 +50,17 @@ static bool slot_chunk_is_available(const struct segment *segment, uint32_t chun
         return state == 0;
     }
 
-    bool found = liveness_seems_dead(segment, leader);
+    bool is_available = liveness_seems_dead(segment, leader);
     const bool is_this_process = (pid_t)READ(segment->owners[leader].pid) == getpid();
-    for (uint32_t i = 0; is_this_process && !found && i < SLOTS_PER_CHUNK; i++) {
-        found = slot_state(READ(segment->slots[chunk * SLOTS_PER_CHUNK + i].word)) == SLOT_FREE;
+    for (uint32_t i = 0; is_this_process && !is_available && i < SLOTS_PER_CHUNK; i++) {
+        is_available =
+            slot_state(READ(segment->slots[chunk * SLOTS_PER_CHUNK + i].word)) == SLOT_FREE;
     }
-    return found;
+    return is_available;
 }
 
-/* Can the next new name have this entry? An idle counter is evicted when the table is full. */
+/* Return whether a new counter could get this entry of the table. An idle counter is evicted
+ * when the table is full. */
 static bool counter_entry_is_available(const struct segment *segment, uint32_t index) {
     const struct counter *counter = &segment->counters[index];
     return !counter_is_live(counter) || (counter_in_use(segment, counter) == 0 &&
@@ -81,11 +93,11 @@ static const char *find_full_table(const struct segment *segment, bool has_count
 /* ---- one limit ---- */
 
 /* The facts from which the reason for a limit's decision is written. */
-struct decisive {
+struct limit_facts {
     bool has_room;           /* its cap leaves a free slot, whether it is enforced or not */
     bool of_node;            /* the limit applies to this node alone */
     const char *full_table;  /* from find_full_table() */
-    uint32_t count;          /* events that the message needs of a rate limit */
+    uint32_t events;         /* what the message needs of a rate limit */
     bool too_small;          /* the limit never admits so many */
     char closed[HOURS_TEXT]; /* until when its hours close it; "": they do not */
 };
@@ -93,14 +105,15 @@ struct decisive {
 /* A connection or a counter that is being explained. */
 struct question {
     struct readonly_view view;
-    uint64_t rules; /* the rule set of the matches that are being added */
-    uint32_t recipients;
-    const char *binding; /* "": none */
-    bool yields;         /* the next slot of some limit is for a binding with priority */
-    struct decisive decisive;
+    uint64_t rules_generation;   /* of the rule set in which the present matches were found */
+    uint32_t recipients;         /* of the message */
+    const char *binding;         /* "": none */
+    bool yields;                 /* the next slot of some limit is for a binding with priority */
+    struct limit_facts decisive; /* of the decisive limit so far */
 };
 
-/* Is the next slot of this counter reserved for another binding, which has priority? */
+/* Return whether the next slot of this counter is reserved for another binding, which has
+ * priority. */
 static bool yields_to_priority(const struct segment *segment, const struct ruleset_match *match,
                                uint32_t index, const char *binding) {
     return match->seconds == 0 &&
@@ -111,16 +124,16 @@ static bool yields_to_priority(const struct segment *segment, const struct rules
 /* Return how long a message must leave the capacity of a rate limit to a larger one that has
  * claimed it (rate_claim.h). */
 static uint64_t delay_behind_large_message_ms(const struct segment *segment, uint32_t index,
-                                              uint32_t count) {
+                                              uint32_t events) {
     const uint32_t claimed = rate_claim_capacity(&segment->counters[index]);
-    uint32_t in_use;
-    if (claimed == 0 || claimed == count) {
+    uint32_t in_use; /* not needed */
+    if (claimed == 0 || claimed == events) {
         return 0;
     }
 
     const uint64_t claimant_ms = rate_peek_wait_ms(segment, index, claimed, clock_boot(), &in_use);
     const uint64_t both_ms =
-        rate_peek_wait_ms(segment, index, claimed + count, clock_boot(), &in_use);
+        rate_peek_wait_ms(segment, index, claimed + events, clock_boot(), &in_use);
     if (claimant_ms == UINT64_MAX) {
         return 0;
     }
@@ -129,7 +142,7 @@ static uint64_t delay_behind_large_message_ms(const struct segment *segment, uin
 
 /* Describe a limit, its counter, and whether it has a free slot. */
 static int explain_limit(struct question *question, const struct ruleset_match *match,
-                         struct slotshare_limit *out, struct decisive *decisive) {
+                         struct slotshare_limit *out, struct limit_facts *facts) {
     const struct readonly_view *view = &question->view;
     const uint32_t recipients = question->recipients;
     const struct segment *segment = &view->segment;
@@ -138,51 +151,54 @@ static int explain_limit(struct question *question, const struct ruleset_match *
     uint32_t index;
     uint32_t generation;
 
-    int result = caps_get_setup_from_match(segment, match, question->rules, &setup);
+    int result = caps_get_setup_from_match(segment, match, question->rules_generation, &setup);
     if (result != SLOTSHARE_OK) {
         return result;
     }
 
-    /* What the configuration says. */
+    /* 1. What the configuration says. */
     *out = (struct slotshare_limit){.option = conf_option_name(match->option),
                                     .scope = match->scope,
                                     .seconds = match->seconds,
                                     .limit = caps_effective_limit(&setup)};
     memcpy(out->counter, match->counter, (size_t)match->length + 1);
-    const struct ruleset rules = segment_rules_of_generation(segment, question->rules);
+    const struct ruleset rules = segment_rules_of_generation(segment, question->rules_generation);
     ruleset_format_section_header(&rules, match, out->section);
     readonly_get_limit_details(segment, match, &setup, &detail);
     describe_limit_source(&detail, out->source, sizeof out->source);
 
-    /* What refuses apart from the count: full tables, a message that is too large, and hours. */
+    /* 2. What refuses apart from the count: full tables, a message that is too large, and hours. */
     result = counter_find(segment, match->counter, match->length, &index, &generation);
     uint64_t cap = caps_compute_base_cap(&setup);
-    decisive->full_table = find_full_table(segment, result == SLOTSHARE_OK);
+    facts->full_table = find_full_table(segment, result == SLOTSHARE_OK);
     if (result != SLOTSHARE_OK && counter_is_of_sender(match->counter) &&
         capacity_room_for_senders(segment) == 0) {
-        decisive->full_table = "counters_max";
+        facts->full_table = "counters_max";
     }
-    decisive->of_node = conf_is_per_node(match->option);
-    decisive->count = conf_counts_recipients(match->option) && recipients > 1 ? recipients : 1;
-    decisive->too_small = recipients_can_never_fit_limit(segment, match, recipients);
-    describe_closed_until(setup.opens_at, setup.utc_offset_min, time(NULL), decisive->closed);
+    facts->of_node = conf_is_per_node(match->option);
+    facts->events = conf_counts_recipients(match->option) && recipients > 1 ? recipients : 1;
+    facts->too_small = recipients_can_never_fit_limit(segment, match, recipients);
+    describe_closed_until(setup.opens_at, setup.utc_offset_min, time(NULL), facts->closed);
 
-    /* What the counter says. SLOTSHARE_FULL means that it does not exist yet. */
+    /* 3. The usage of the counter. SLOTSHARE_FULL from counter_find() means that it does not exist
+     * yet, so nothing is in use. */
     if (result == SLOTSHARE_OK) {
         const struct counter *counter = &segment->counters[index];
         cap = readonly_counter_cap(view, counter, match->counter, &setup);
         if (counter_is_rate(segment, counter)) {
             uint32_t in_use;
-            out->retry_ms = rate_preview_wait_ms(segment, index, cap, match->seconds,
-                                                 decisive->count, clock_boot(), &in_use);
+            out->retry_ms = rate_preview_wait_ms(segment, index, cap, match->seconds, facts->events,
+                                                 clock_boot(), &in_use);
             out->in_use = (int)in_use;
-            if (out->retry_ms == RATE_STORING_MS && decisive->count > 1 &&
-                rate_waiting_message_size(counter) < decisive->count) {
-                out->retry_ms = 0; /* the bridge stores so many only when a message asks for them */
+
+            /* The bridge extends its checkpoint for a large message only when one asks for it. So
+             * do not wait for the checkpoint before that has happened. */
+            if (out->retry_ms == RATE_STORING_MS && facts->events > 1 &&
+                rate_waiting_message_size(counter) < facts->events) {
+                out->retry_ms = 0;
             }
 
-            const uint64_t claim_ms =
-                delay_behind_large_message_ms(segment, index, decisive->count);
+            const uint64_t claim_ms = delay_behind_large_message_ms(segment, index, facts->events);
             out->retry_ms = MAX(claim_ms, out->retry_ms);
         } else {
             out->in_use = counter_in_use(segment, counter);
@@ -190,6 +206,8 @@ static int explain_limit(struct question *question, const struct ruleset_match *
 
         question->yields |= yields_to_priority(segment, match, index, question->binding);
         out->cluster_in_use = readonly_cluster_in_use(counter, out->in_use);
+
+        /* Owner records begin at 1, and name the counter that they wait for by its index plus 1. */
         for (uint32_t i = 1; i < owner_count(segment); i++) {
             out->waiting += READ(segment->owners[i].waiting) == index + 1;
         }
@@ -199,65 +217,68 @@ static int explain_limit(struct question *question, const struct ruleset_match *
         out->retry_ms = rate_wait_ms_of_new_counter(segment, match->seconds, clock_boot());
     }
 
-    /* A limit that its hours have closed admits again when they open. */
+    /* A limit that its hours have closed admits again when they open. `opens_at` is in minutes. */
     if (setup.opens_at != 0) {
         const int64_t left_s = 60 * (int64_t)setup.opens_at - time(NULL);
         out->retry_ms = 1000 * (uint64_t)MAX(left_s, 1);
     }
 
-    /* The verdict. No time is known for a message that is larger than this host's share. */
+    /* 4. This host's share. If the message is larger than that, no time is known at which it could
+     * go, because the share or the limit must change first. */
     out->share = readonly_share(view, cap, &setup);
     out->reserve = cap_decode_limit(cap_reserve(cap));
     out->observed = (cap & CAP_OBSERVE) != 0;
-    if (decisive->count > 1 && out->share != SLOTSHARE_UNLIMITED &&
-        (int)decisive->count > out->share && (out->retry_ms == 0 || decisive->too_small)) {
+    if (facts->events > 1 && out->share != SLOTSHARE_UNLIMITED && (int)facts->events > out->share &&
+        (out->retry_ms == 0 || facts->too_small)) {
         out->retry_ms = UINT64_MAX;
     }
-    decisive->has_room = out->share == SLOTSHARE_UNLIMITED ||
-                         (out->in_use + (int)decisive->count <= out->share && out->retry_ms == 0);
-    out->would_admit = (decisive->has_room || out->observed) && decisive->full_table == NULL;
+
+    /* 5. The verdict. A limit that is only observed admits even without room. */
+    facts->has_room = out->share == SLOTSHARE_UNLIMITED ||
+                      (out->in_use + (int)facts->events <= out->share && out->retry_ms == 0);
+    out->would_admit = (facts->has_room || out->observed) && facts->full_table == NULL;
     return SLOTSHARE_OK;
 }
 
 /* ---- the reason, in words ---- */
 
-/* Does this counter count one MX host, and not several? */
+/* Return whether a counter counts one MX host, and not several. */
 static bool counter_is_for_one_mx_host(const struct ruleset_match *match) {
     return (match->parts & CONF_PART_HOST) && strstr(match->counter, "host:*.") == NULL;
 }
 
 /* Explain why a rate limit admits or refuses a connection. */
 static void describe_rate_limit(const struct segment *segment, const struct slotshare_limit *limit,
-                                const struct decisive *decisive, char *text, size_t size) {
-    const int count = (int)decisive->count;
-    const bool has_room = decisive->has_room;
-    char what[48];
-    char next[96] = "";
+                                const struct limit_facts *facts, char *text, size_t size) {
+    const int events = (int)facts->events;
+    const bool has_room = facts->has_room;
+    char subject[48];      /* such as "one more" */
+    char outlook[96] = ""; /* such as ": one more can begin in 3 s"; "": no time is known */
 
     const char *one_event = has_room ? "one more" : "the next";
-    (void)snprintf(what, sizeof what, count > 1 ? "a message with %d recipients" : one_event,
-                   count);
+    (void)snprintf(subject, sizeof subject, events > 1 ? "a message with %d recipients" : one_event,
+                   events);
     if (has_room) {
-        (void)snprintf(next, sizeof next, ": %s can begin", what);
+        (void)snprintf(outlook, sizeof outlook, ": %s can begin", subject);
     } else if (limit->retry_ms != UINT64_MAX) {
-        (void)snprintf(next, sizeof next, ": %s can begin in %" PRIu64 " s", what,
+        (void)snprintf(outlook, sizeof outlook, ": %s can begin in %" PRIu64 " s", subject,
                        (limit->retry_ms + 999) / 1000);
     }
 
-    if (decisive->too_small) {
+    if (facts->too_small) {
         (void)snprintf(text, size,
                        "the message has %d recipients, but the limit allows only %d within %u s: "
                        "send it to fewer at a time (Postfix: default_destination_recipient_limit = "
                        "%d; Exim: SLOTSHARE_MAX_RCPT = %d; Haraka: always_split)",
-                       count, limit->limit, limit->seconds, limit->limit, limit->limit);
-    } else if (count > 1 && count > limit->share && limit->retry_ms == UINT64_MAX) {
+                       events, limit->limit, limit->seconds, limit->limit, limit->limit);
+    } else if (events > 1 && events > limit->share && limit->retry_ms == UINT64_MAX) {
         (void)snprintf(text, size,
                        "%s needs more than this host's share of %d (%d of %d used in the "
                        "cluster within %u s)",
-                       what, limit->share, limit->cluster_in_use, limit->limit, limit->seconds);
-    } else if (has_room || (limit->in_use > 0 && limit->in_use + count > limit->share)) {
+                       subject, limit->share, limit->cluster_in_use, limit->limit, limit->seconds);
+    } else if (has_room || (limit->in_use > 0 && limit->in_use + events > limit->share)) {
         (void)snprintf(text, size, "%d of %d used on this host within %u s%s", limit->in_use,
-                       limit->share, limit->seconds, next);
+                       limit->share, limit->seconds, outlook);
     } else if (limit->retry_ms == RATE_STORING_MS) {
         (void)snprintf(
             text, size,
@@ -265,9 +286,9 @@ static void describe_rate_limit(const struct segment *segment, const struct slot
             "used on this host within %u s)%s",
             limit->in_use, limit->share, limit->seconds,
             readonly_bridge_is_running(segment) ? "" : ": start slotshare-bridge if it has ended");
-    } else if (*next != '\0') {
+    } else if (*outlook != '\0') {
         (void)snprintf(text, size, "this host does not know what it sent before its last start%s",
-                       next);
+                       outlook);
     } else if (limit->in_use < limit->share) {
         (void)snprintf(text, size,
                        "since its last start, this host does not know what others have used of its "
@@ -308,10 +329,10 @@ static void describe_used_share(const struct slotshare_limit *limit,
 /* Explain why this limit admits or refuses a connection. */
 static void format_decision_reason(const struct segment *segment,
                                    const struct slotshare_limit *limit,
-                                   const struct decisive *decisive,
+                                   const struct limit_facts *facts,
                                    struct slotshare_explanation *out) {
-    const bool is_shared = out->clustered && !decisive->of_node;
-    const bool has_room = decisive->has_room;
+    const bool is_shared = out->clustered && !facts->of_node;
+    const bool has_room = facts->has_room;
     char *text = out->reason;
     size_t size = sizeof out->reason;
 
@@ -331,12 +352,12 @@ static void format_decision_reason(const struct segment *segment,
                        limit->scope == SLOTSHARE_SCOPE_NONE ? "no section sets a limit"
                                                             : "the limit is -1 (unlimited)",
                        limit->in_use);
-    } else if (decisive->closed[0] != '\0') {
-        (void)snprintf(text, size, "outside its hours: %s", decisive->closed);
+    } else if (facts->closed[0] != '\0') {
+        (void)snprintf(text, size, "outside its hours: %s", facts->closed);
     } else if (limit->limit == 0) {
         (void)snprintf(text, size, "the limit is 0: closed");
     } else if (limit->seconds != 0) {
-        describe_rate_limit(segment, limit, decisive, text, size);
+        describe_rate_limit(segment, limit, facts, text, size);
     } else if (has_room) {
         (void)snprintf(text, size, "%d of %d in use on this host, so a slot is free%s",
                        limit->in_use, limit->share,
@@ -353,6 +374,7 @@ static void format_decision_reason(const struct segment *segment,
 
 /* ---- whole explanations ---- */
 
+/* Begin an explanation without limits. It admits, until a limit that is added refuses. */
 static void begin_explanation(const struct readonly_view *view, struct slotshare_explanation *out) {
     memset(out, 0, sizeof *out);
     out->clustered = segment_is_clustered(&view->segment);
@@ -361,35 +383,38 @@ static void begin_explanation(const struct readonly_view *view, struct slotshare
     out->another_host = 1;
 }
 
-/* Return whether a limit replaces the decisive one so far. Prefer a limit that is too small, then
- * one that refuses, then one that would refuse if it were enforced. */
-static bool is_more_decisive(const struct slotshare_limit *limit, const struct decisive *found,
+/* Return whether a limit explains the answer better than the decisive one so far. Prefer a limit
+ * that is too small for the message, then one that refuses, then one that would refuse if it
+ * were enforced. */
+static bool is_more_decisive(const struct slotshare_limit *limit, const struct limit_facts *facts,
                              const struct slotshare_explanation *so_far,
-                             const struct decisive *decisive) {
-    if (found->too_small && !decisive->too_small) {
+                             const struct limit_facts *decisive_facts) {
+    if (facts->too_small && !decisive_facts->too_small) {
         return true;
     }
     if (so_far->would_admit && !limit->would_admit) {
         return true;
     }
-    return decisive->has_room && !found->has_room;
+    return decisive_facts->has_room && !facts->has_room;
 }
 
 static int add_limit_to_explanation(struct question *question, const struct ruleset_match *match,
                                     struct slotshare_explanation *out) {
-    struct decisive *decisive = &question->decisive;
+    struct limit_facts *decisive_facts = &question->decisive;
     struct slotshare_limit *limit = &out->counter[out->count];
-    struct decisive found;
-    const int result = explain_limit(question, match, limit, &found);
+    struct limit_facts facts;
+    const int result = explain_limit(question, match, limit, &facts);
     if (result != SLOTSHARE_OK) {
         return result;
     }
 
-    if (out->count == 0 || is_more_decisive(limit, &found, out, decisive)) {
+    if (out->count == 0 || is_more_decisive(limit, &facts, out, decisive_facts)) {
         out->decisive = out->count;
-        *decisive = found;
+        *decisive_facts = facts;
     }
 
+    /* All limits must admit. Another MX host can help only if each limit that refuses counts just
+     * this one. */
     out->would_admit = out->would_admit && limit->would_admit;
     out->another_host =
         out->another_host && (limit->would_admit || counter_is_for_one_mx_host(match));
@@ -397,13 +422,14 @@ static int add_limit_to_explanation(struct question *question, const struct rule
     return SLOTSHARE_OK;
 }
 
-static void finish_explanation(const struct readonly_view *view, const struct decisive *decisive,
+/* Write the reason, after all limits were added. @param facts  of the decisive limit */
+static void finish_explanation(const struct readonly_view *view, const struct limit_facts *facts,
                                struct slotshare_explanation *out) {
     out->another_host = out->another_host && !out->would_admit;
-    format_decision_reason(&view->segment, &out->counter[out->decisive], decisive, out);
+    format_decision_reason(&view->segment, &out->counter[out->decisive], facts, out);
 
     /* A full table is the reason only if the limit itself has room. */
-    if (decisive->full_table == NULL || !decisive->has_room) {
+    if (facts->full_table == NULL || !facts->has_room) {
         return;
     }
 
@@ -411,7 +437,7 @@ static void finish_explanation(const struct readonly_view *view, const struct de
         (void)snprintf(out->reason, sizeof out->reason,
                        "the tables of the segment are full: raise %s in [node], which "
                        "takes effect at the next boot",
-                       decisive->full_table);
+                       facts->full_table);
     } else {
         (void)snprintf(out->reason, sizeof out->reason,
                        "the tables of the segment are full, and they cannot grow, because "
@@ -436,11 +462,29 @@ static void add_priority_note(const struct question *question, struct slotshare_
                    goes_first ? "; this binding goes first" : "");
 }
 
+/* Add the limits of a connection, and then those of its message.
+ * @param matches  room for the limits; its content is of no use afterwards */
+static int add_limits_of_connection(struct question *question,
+                                    const struct slotshare_connection *connection,
+                                    struct ruleset_matches *matches,
+                                    struct slotshare_explanation *out) {
+    int result = SLOTSHARE_OK;
+
+    for (int of_message = 0; result == SLOTSHARE_OK && of_message <= 1; of_message++) {
+        result = caps_resolve_connection(&question->view.segment, connection, of_message != 0,
+                                         matches, &question->rules_generation);
+        for (uint32_t i = 0; result == SLOTSHARE_OK && i < matches->count; i++) {
+            result = add_limit_to_explanation(question, &matches->match[i], out);
+        }
+    }
+    return result;
+}
+
 int slotshare_explain_for(slotshare *handle, const struct slotshare_connection *connection,
                           unsigned recipients, struct slotshare_explanation *out) {
     struct ruleset_matches matches;
     struct question question = {.recipients = recipients};
-    int result = SLOTSHARE_OK;
+
     if (handle == NULL || connection == NULL || out == NULL || !rate_count_is_valid(recipients)) {
         return SLOTSHARE_EINVAL;
     }
@@ -451,7 +495,7 @@ int slotshare_explain_for(slotshare *handle, const struct slotshare_connection *
 
     question.binding = connection->binding != NULL ? connection->binding : "";
 
-    /* Reclaim here, because a caller that is told "full" may never try to acquire. */
+    /* Reclaim here, because a caller that gets the answer "full" may never try to acquire. */
     if (!handle->segment.read_only) {
         (void)handle_reap_dead_processes(handle, RECLAIM_MS);
     }
@@ -459,20 +503,13 @@ int slotshare_explain_for(slotshare *handle, const struct slotshare_connection *
     readonly_open(handle, &question.view);
     begin_explanation(&question.view, out);
 
-    /* First the limits of the connection, and then those of its message. */
-    for (int message = 0; result == SLOTSHARE_OK && message <= 1; message++) {
-        result = caps_resolve_connection(&question.view.segment, connection, message != 0, &matches,
-                                         &question.rules);
-        for (uint32_t i = 0; result == SLOTSHARE_OK && i < matches.count; i++) {
-            result = add_limit_to_explanation(&question, &matches.match[i], out);
-        }
-    }
-
+    const int result = add_limits_of_connection(&question, connection, &matches, out);
     if (result == SLOTSHARE_OK) {
         finish_explanation(&question.view, &question.decisive, out);
         add_priority_note(&question, out);
     }
     if (result == SLOTSHARE_OK && !question.decisive.too_small) {
+        /* `matches` is no longer needed, and serves as room for the limit of the pace. */
         const struct segment *segment = &question.view.segment;
         (void)explain_add_pace(segment, pacing_find(segment, connection, matches.match), out);
     }
@@ -483,9 +520,10 @@ int slotshare_explain_for(slotshare *handle, const struct slotshare_connection *
 
 int slotshare_explain(slotshare *handle, const struct slotshare_connection *connection,
                       struct slotshare_explanation *out) {
-    return slotshare_explain_for(handle, connection, 1, out);
+    return slotshare_explain_for(handle, connection, /* recipients = */ 1, out);
 }
 
+/* Write an explanation that has only this pace. @return false: it has ended, or delays no mail */
 static bool explain_pace_alone(slotshare *handle, struct pace_hold pace,
                                struct slotshare_explanation *out) {
     struct readonly_view view;
@@ -498,6 +536,7 @@ static bool explain_pace_alone(slotshare *handle, struct pace_hold pace,
     return exists;
 }
 
+/* As slotshare_explain_counter(), for a message with these recipients. */
 static int explain_counter(slotshare *handle, const char *counter, uint32_t recipients,
                            struct slotshare_explanation *out) {
     struct ruleset_match match;
@@ -516,7 +555,8 @@ static int explain_counter(slotshare *handle, const char *counter, uint32_t reci
     }
 
     readonly_open(handle, &question.view);
-    int result = caps_resolve_counter(&question.view.segment, counter, &match, &question.rules);
+    int result =
+        caps_resolve_counter(&question.view.segment, counter, &match, &question.rules_generation);
     if (result == SLOTSHARE_OK) {
         begin_explanation(&question.view, out);
         result = add_limit_to_explanation(&question, &match, out);
@@ -529,11 +569,12 @@ static int explain_counter(slotshare *handle, const char *counter, uint32_t reci
 
 int slotshare_explain_counter(slotshare *handle, const char *counter,
                               struct slotshare_explanation *out) {
-    return explain_counter(handle, counter, 1, out);
+    return explain_counter(handle, counter, /* recipients = */ 1, out);
 }
 
 /* ---- details, refusals and steps ---- */
 
+/* As slotshare_explain_detail(). @param binding  "": none */
 static int look_up_limit_details(const struct segment *segment, const char *counter,
                                  const char *binding, struct slotshare_detail *out) {
     struct ruleset_match match;
@@ -572,8 +613,9 @@ static int look_up_limit_details(const struct segment *segment, const char *coun
         return SLOTSHARE_OK;
     }
 
+    /* A rate limit can also wait for the bridge's checkpoint, or be claimed by a larger message. */
     const uint64_t wait_ms =
-        exists ? rate_peek_wait_ms(segment, index, 1, clock_boot(), &in_use)
+        exists ? rate_peek_wait_ms(segment, index, /* count = */ 1, clock_boot(), &in_use)
                : rate_wait_ms_of_new_counter(segment, match.seconds, clock_boot());
     if (wait_ms == RATE_STORING_MS) {
         out->flags |= SLOTSHARE_DETAIL_NOT_STORED;
@@ -602,6 +644,7 @@ int slotshare_explain_detail(slotshare *handle, const char *counter, const char 
         look_up_limit_details(&view.segment, counter, binding != NULL ? binding : "", &detail);
     readonly_close(&view);
 
+    /* The caller's structure can be of another version, and so shorter or longer. */
     memset(out, 0, size);
     if (result == SLOTSHARE_OK) {
         memcpy(out, &detail, MIN(size, sizeof detail));
@@ -626,7 +669,8 @@ int slotshare_refused(slotshare *handle, struct slotshare_explanation *out) {
         return explain_pace_alone(handle, self->full_pace, out) ? SLOTSHARE_OK : SLOTSHARE_ESTALE;
     }
 
-    /* Read the generation after the name: if it is unchanged, this is the entry that refused. */
+    /* self->full is the index of the counter that refused, plus 1. Read its generation after its
+     * name: if the generation is unchanged, the name is still that counter's. */
     if (self->full == NONE || counter_name(&handle->segment, self->full - 1, name) < 0 ||
         READ(handle->segment.counters[self->full - 1].generation) != self->full_generation) {
         return SLOTSHARE_ESTALE;
@@ -650,9 +694,13 @@ int slotshare_explain_steps(slotshare *handle, const struct slotshare_connection
     struct readonly_view view;
     readonly_open(handle, &view);
     const struct ruleset rules = segment_rules(&view.segment, NULL);
-    int result = ruleset_trace_scope_lookup(&rules, connection, found);
+    const int result = ruleset_trace_scope_lookup(&rules, connection, found);
+    if (result != SLOTSHARE_OK) {
+        readonly_close(&view);
+        return result;
+    }
 
-    for (int i = 0; result == SLOTSHARE_OK && i < SLOTSHARE_STEPS; i++) {
+    for (int i = 0; i < SLOTSHARE_STEPS; i++) {
         struct slotshare_detail detail = {.cause = found[i].until != 0 ? SLOTSHARE_CAUSE_OVERRIDE
                                                                        : SLOTSHARE_CAUSE_FILE,
                                           .until = (int64_t)found[i].until};
@@ -660,6 +708,7 @@ int slotshare_explain_steps(slotshare *handle, const struct slotshare_connection
         step[i] = found[i].shown;
         describe_limit_source(&detail, step[i].source, sizeof step[i].source);
     }
+
     readonly_close(&view);
-    return result;
+    return SLOTSHARE_OK;
 }

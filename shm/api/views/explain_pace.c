@@ -1,6 +1,12 @@
 /* SPDX-License-Identifier: MIT */
-/* Describe a pace in the terms of a rate limit on connections, for explanations and their
- * details. */
+/*
+ * Describe a pace for explanations and their details. A *pace* spaces out this host's mail to a
+ * receiver that has replied "too fast" (pacing.h). It divides that mail into *streams*, such as
+ * those of different senders, and each stream can have a pause of its own.
+ *
+ * An explanation consists of limits, so a pace appears in it as a rate limit on the connections
+ * of this node in a minute.
+ */
 #include "shm/api/views/explain_pace.h"
 
 #include <stdio.h>
@@ -9,14 +15,16 @@
 #include "base/macros.h"
 #include "conf/ruleset/describe.h"
 
+/* A copy of a pace, with all that is needed to describe it. */
 struct found_pace {
     struct pace_entry entry;
-    struct ruleset_match match;
+    struct ruleset_match match; /* the limit that it belongs to */
     struct slotshare_pace_stat stat;
     bool is_paused;
 };
 
-/* @return false: the pace, or the limit that it belongs to, no longer exists */
+/* Copy a pace, as it applies to the stream of `hold`, if that has one.
+ * @return false: the pace, or the limit that it belongs to, no longer exists */
 static bool read_pace(const struct segment *segment, struct pace_hold hold,
                       struct found_pace *out) {
     struct pace_entry *entry = &out->entry;
@@ -75,6 +83,8 @@ bool explain_add_pace(const struct segment *segment, struct pace_hold hold,
     describe_pace(found.stat.per_minute, found.stat.paused_until, NULL, found.stat.reply,
                   limit->source);
 
+    /* The pace is the reason if nothing else refuses. A pause also goes before a limit that
+     * refuses, unless that limit is closed. */
     const bool pause_decides =
         found.stat.paused_until != 0 && out->counter[out->decisive].limit != 0;
     if (out->count == 0 || (!admits && (out->would_admit || pause_decides))) {

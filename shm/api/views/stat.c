@@ -1,6 +1,15 @@
 /* SPDX-License-Identifier: MIT */
-/* The functions of <slotshare/stat.h>, which read the statistics of a segment. They write nothing,
- * and check each index that they read from the segment. */
+/*
+ * The functions of <slotshare/stat.h>, which show a segment to monitors: its totals, and then
+ * its counters, owners, slots and members, each of which is passed to a visitor.
+ *
+ * An *owner* is a thread that can hold slots, and the *leader* is the first owner of a process.
+ * Slot records are allocated to processes in *chunks*, and each chunk is marked with the state
+ * word of its leader.
+ *
+ * Workers change the segment meanwhile, so the numbers are no snapshot. The segment may also be
+ * damaged, so each index that is read from it is checked.
+ */
 #include <slotshare/stat.h>
 
 #include <errno.h>
@@ -21,8 +30,13 @@
 #include "shm/table/counter.h"
 #include "shm/table/rate_window.h"
 
-enum { PEAK_MASK = 0xfffff }; /* a count has 20 bits */
+enum {
+    PEAK_MASK = 0xfffff, /* a count has 20 bits */
+    FIRST_OWNER = 1,     /* owner record 0 is not used, so that 0 can mean none */
+    ALL_PROCESSES = 0,   /* for count_held_connections() */
+};
 
+/* Return the time since `then`; 0 if `then` is not set or lies in the future. */
 static uint64_t elapsed_ms(uint64_t now, uint64_t then) {
     return then != 0 && now > then ? now - then : 0;
 }
@@ -40,12 +54,18 @@ struct waiters {
     int64_t longest_ms; /* how long the first of them has waited */
 };
 
-/* @return an array for all counters; free it with free(). NULL: out of memory */
+/* Return the waiters of each of the first `counters` counters, by index. Free the array with
+ * free().
+ * @return NULL: out of memory */
 static struct waiters *count_waiters_per_counter(const struct segment *segment, uint32_t counters) {
-    struct waiters *all = calloc(counters + 1, sizeof *all);
+    struct waiters *all =
+        calloc(counters + 1, sizeof *all); /* 1 more, because calloc(0) can be NULL */
+    if (all == NULL) {
+        return NULL;
+    }
 
-    for (uint32_t i = 1; all != NULL && i < owner_count(segment); i++) {
-        const uint32_t waiting = READ(segment->owners[i].waiting);
+    for (uint32_t i = FIRST_OWNER; i < owner_count(segment); i++) {
+        const uint32_t waiting = READ(segment->owners[i].waiting); /* a counter's index + 1 */
         if (waiting != NONE && waiting <= counters) {
             struct waiters *of_counter = &all[waiting - 1];
             const int64_t waited_ms = owner_wait_time_ms(&segment->owners[i]);
@@ -65,13 +85,13 @@ static void copy_text(char *to, size_t size, const char *from) {
 
 /* Count the connections with slots. A connection with several counters has a slot record for each,
  * so subtract the records that are linked to another.
- * @param leader_state  count only those of this leader's process; 0: of all processes */
+ * @param leader_state  count only those of this leader's process, or ALL_PROCESSES */
 static uint32_t count_held_connections(const struct segment *segment, uint64_t leader_state) {
     int64_t held = 0; /* below 0 in a damaged segment */
 
     for (uint32_t chunk = 0; chunk < chunk_count(segment); chunk++) {
         uint64_t state = READ(segment->chunks[chunk]);
-        if (state == 0 || (leader_state && state != leader_state)) {
+        if (state == 0 || (leader_state != ALL_PROCESSES && state != leader_state)) {
             continue;
         }
 
@@ -90,10 +110,10 @@ static void fill_cluster_stat(const struct segment *segment, const struct rulese
     copy_text(out->node, sizeof out->node, ruleset_summary(rules).node);
     out->bridge_alive = readonly_bridge_is_running(segment);
 
-    uint64_t end = READ(segment->header->session_end);
+    uint64_t session_end = READ(segment->header->session_end);
     out->session = !out->clustered || segment_in_session(segment);
-    if (out->clustered && end != UINT64_MAX && end != 0) {
-        out->session_left_ms = (int64_t)(end - clock_boot());
+    if (out->clustered && session_end != UINT64_MAX && session_end != 0) {
+        out->session_left_ms = (int64_t)(session_end - clock_boot());
     }
 
     out->drained = caps_node_is_drained(segment);
@@ -112,19 +132,20 @@ int slotshare_stat_segment(slotshare *handle, struct slotshare_segment_stat *out
 
     const struct segment *segment = &handle->segment;
     const struct header *header = segment->header;
-    *out = (struct slotshare_segment_stat){.layout = LAYOUT_VERSION,
-                                           .incarnation = header->incarnation,
-                                           .age_ms = elapsed_ms(clock_boot(), header->created),
-                                           .counters_used = readonly_counters_used(segment),
-                                           .counters_room = counter_count(segment),
-                                           .counters_max = segment->counter_max,
-                                           .owners_used = readonly_owners_used(segment, 1),
-                                           .owners_max = segment->owner_max - 1,
-                                           .slots_used = count_held_connections(segment, 0),
-                                           .slots_max = segment->chunk_max * SLOTS_PER_CHUNK,
-                                           .reaps = READ(header->reaps),
-                                           .slots_reaped = READ(header->slots_reaped),
-                                           .clustered = segment_is_clustered(segment)};
+    *out = (struct slotshare_segment_stat){
+        .layout = LAYOUT_VERSION,
+        .incarnation = header->incarnation,
+        .age_ms = elapsed_ms(clock_boot(), header->created),
+        .counters_used = readonly_counters_used(segment),
+        .counters_room = counter_count(segment),
+        .counters_max = segment->counter_max,
+        .owners_used = readonly_owners_used(segment, FIRST_OWNER),
+        .owners_max = segment->owner_max - FIRST_OWNER,
+        .slots_used = count_held_connections(segment, ALL_PROCESSES),
+        .slots_max = segment->chunk_max * SLOTS_PER_CHUNK,
+        .reaps = READ(header->reaps),
+        .slots_reaped = READ(header->slots_reaped),
+        .clustered = segment_is_clustered(segment)};
     memcpy(out->name, segment->name, sizeof out->name);
     memcpy(out->path, segment->path, sizeof out->path);
 
@@ -145,6 +166,8 @@ int slotshare_file(slotshare *handle, char *path, size_t size) {
     return SLOTSHARE_OK;
 }
 
+/* Describe a counter and its limit, apart from its waiters. @return false: this entry has no
+ * counter */
 static bool fill_counter_stat(const struct readonly_view *view, uint32_t index,
                               struct slotshare_counter_stat *out, struct slotshare_detail *detail) {
     const struct segment *segment = &view->segment;
@@ -178,16 +201,18 @@ static bool fill_counter_stat(const struct readonly_view *view, uint32_t index,
     out->would_refuse = READ(counter->would_refuse);
     out->seconds = (uint32_t)rate_packed_window_length(segment, index);
 
+    /* The connections above the cap, and how long they may stay. */
     out->excess = (int)excess_count_above_cap(cap, readonly_ceiling(&setup),
                                               readonly_share_before_ceiling(view, cap),
                                               (uint32_t)out->in_use);
-    uint64_t deadline = out->excess ? excess_release_deadline(segment, counter) : UINT64_MAX;
+    uint64_t deadline = out->excess != 0 ? excess_release_deadline(segment, counter) : UINT64_MAX;
     out->excess_left_ms = deadline == UINT64_MAX ? 0 : (int64_t)(deadline - clock_boot());
     return true;
 }
 
-/* Entries are claimed at a cursor, so those ahead of it are free until it has wrapped around. That
- * is most of the table on most hosts, and each of them would cost a cache miss. */
+/* Return how many entries at the start of the counter table can be in use. Entries are claimed
+ * at a cursor, so those beyond it are free until it has wrapped around. That is most of the
+ * table on most hosts, and reading each of them would cost a cache miss. */
 static uint32_t count_entries_to_scan(const struct segment *segment) {
     const uint32_t used = readonly_counters_used(segment);
     const uint32_t cursor = READ(segment->header->cursor);
@@ -239,6 +264,7 @@ int slotshare_stat_details(slotshare *handle, slotshare_detail_visitor visit, vo
     return SLOTSHARE_OK;
 }
 
+/* The visitor of slotshare_stat_counters(), which takes no details. */
 struct plain_visitor {
     slotshare_counter_visitor visit;
     void *arg;
@@ -252,7 +278,7 @@ static int call_visitor_without_limit_details(const struct slotshare_counter_sta
 }
 
 int slotshare_stat_counters(slotshare *handle, slotshare_counter_visitor visit, void *arg) {
-    struct plain_visitor plain = {visit, arg};
+    struct plain_visitor plain = {.visit = visit, .arg = arg};
 
     if (visit == NULL) {
         return SLOTSHARE_EINVAL;
@@ -260,19 +286,22 @@ int slotshare_stat_counters(slotshare *handle, slotshare_counter_visitor visit, 
     return slotshare_stat_details(handle, call_visitor_without_limit_details, &plain);
 }
 
-static void fill_owner_stat(const struct segment *segment, uint32_t index, uint64_t state, int fd,
-                            struct slotshare_owner_stat *out) {
+/* Describe an owner record.
+ * @param state    its state word, as the caller has read it
+ * @param lock_fd  of the lock file, whose locks show which processes are alive */
+static void fill_owner_stat(const struct segment *segment, uint32_t index, uint64_t state,
+                            int lock_fd, struct slotshare_owner_stat *out) {
     const struct owner *owner = &segment->owners[index];
     uint32_t leader = owner_leader(state);
     *out = (struct slotshare_owner_stat){.index = index,
                                          .leader = leader,
                                          .pid = (int32_t)READ(owner->pid),
-                                         .alive = liveness_is_alive(segment, fd, leader),
+                                         .alive = liveness_is_alive(segment, lock_fd, leader),
                                          .bridge = owner_kind(state) == OWNER_BRIDGE,
                                          .age_ms = elapsed_ms(clock_boot(), READ(owner->attached))};
     out->held = leader == index ? count_held_connections(segment, state) : 0;
 
-    uint32_t waiting = READ(owner->waiting);
+    uint32_t waiting = READ(owner->waiting); /* a counter's index + 1 */
     out->waiting = waiting != NONE;
     out->waiting_on = waiting != NONE ? waiting - 1 : 0;
     out->waiting_ms = waiting != NONE ? owner_wait_time_ms(owner) : -1;
@@ -287,21 +316,21 @@ int slotshare_stat_owners(slotshare *handle, slotshare_owner_visitor visit, void
     }
 
     const struct segment *segment = &handle->segment;
-    int fd = readonly_open_lock_file(segment);
-    for (uint32_t i = 1; i < owner_count(segment); i++) {
+    int lock_fd = readonly_open_lock_file(segment);
+    for (uint32_t i = FIRST_OWNER; i < owner_count(segment); i++) {
         uint64_t state = READ(segment->owners[i].state);
         if (owner_kind(state) == OWNER_FREE) {
             continue;
         }
 
         struct slotshare_owner_stat owner;
-        fill_owner_stat(segment, i, state, fd, &owner);
+        fill_owner_stat(segment, i, state, lock_fd, &owner);
         if (visit(&owner, arg)) {
             break;
         }
     }
 
-    close_keeping_errno(fd);
+    close_keeping_errno(lock_fd);
     return SLOTSHARE_OK;
 }
 
@@ -323,7 +352,9 @@ int slotshare_stat_slots(slotshare *handle, slotshare_slot_visitor visit, void *
 
         uint32_t owner = slot_owner(word);
         uint32_t counter = READ(slot->counter);
-        /* Read once, so that the checked value is the used one. */
+
+        /* An invalid owner is passed on as an invalid leader. The state is read once, so that the
+         * value that is checked is the one that is used. */
         uint32_t leader =
             owner < owner_count(segment) ? owner_leader(READ(segment->owners[owner].state)) : owner;
         if (leader >= owner_count(segment) || counter >= counter_count(segment)) {
@@ -344,7 +375,7 @@ int slotshare_stat_slots(slotshare *handle, slotshare_slot_visitor visit, void *
 }
 
 int slotshare_stat_members(slotshare *handle, slotshare_member_visitor visit, void *arg) {
-    enum { CONNECTED_MS = 2000 };
+    enum { CONNECTED_MS = 2000 }; /* a member counts as connected for so long after a contact */
 
     if (handle == NULL || visit == NULL) {
         return SLOTSHARE_EINVAL;
@@ -363,9 +394,9 @@ int slotshare_stat_members(slotshare *handle, slotshare_member_visitor visit, vo
         uint64_t last_contact = READ(segment->header->member_contact[i]);
         member.self = strcmp(member.name, ruleset_summary(&rules).node) == 0;
         member.coordinator = READ(segment->header->coordinator) == (int)i;
-        member.silent_ms = last_contact ? (int64_t)elapsed_ms(now, last_contact) : -1;
+        member.silent_ms = last_contact != 0 ? (int64_t)elapsed_ms(now, last_contact) : -1;
         member.connected =
-            member.self || (last_contact && elapsed_ms(now, last_contact) < CONNECTED_MS);
+            member.self || (last_contact != 0 && elapsed_ms(now, last_contact) < CONNECTED_MS);
         if (visit(&member, arg)) {
             break;
         }
@@ -386,7 +417,7 @@ static bool is_split_across_containers(const struct segment *segment) {
     if (access("/run/systemd/container", F_OK) == 0) {
         return false;
     }
-    return lock_has_in_use_marker(liveness_marker_location(segment), true);
+    return lock_has_in_use_marker(liveness_marker_location(segment), /* apart = */ true);
 }
 
 int slotshare_trouble(slotshare *handle, char *text, size_t size) {
@@ -396,25 +427,27 @@ int slotshare_trouble(slotshare *handle, char *text, size_t size) {
 
     const struct segment *segment = &handle->segment;
     const struct error_text out = {.text = text, .size = size};
-    const int why = segment_awaits_replacement(segment) ? SLOTSHARE_EBUSY
-                                                        : readonly_table_growth_errno(segment);
+
+    /* `trouble` is SLOTSHARE_EBUSY, which is negative, or an errno, or 0. */
+    const int trouble = segment_awaits_replacement(segment) ? SLOTSHARE_EBUSY
+                                                            : readonly_table_growth_errno(segment);
 
     error_set(&out, "%s", "");
-    if (why == SLOTSHARE_EBUSY) {
+    if (trouble == SLOTSHARE_EBUSY) {
         error_set(
             &out,
             "%s: another version of slotshare needs a new segment, and its mail waits until no "
             "process uses this one: restart the programs that use it",
             segment->path);
-    } else if (why == ENOSPC) {
+    } else if (trouble == ENOSPC) {
         error_set(&out,
                   "%s: its tables cannot grow, because the file system is full: free some space "
                   "there, or new connections are refused",
                   segment->path);
-    } else if (why != 0) {
+    } else if (trouble != 0) {
         error_set(&out,
                   "%s: its tables cannot grow (%s): free memory, or new connections are refused",
-                  segment->path, strerror(why));
+                  segment->path, strerror(trouble));
     } else if (is_split_across_containers(segment)) {
         const int directory_length = (int)(strrchr(segment->path, '/') - segment->path);
         error_set(&out,
@@ -425,5 +458,5 @@ int slotshare_trouble(slotshare *handle, char *text, size_t size) {
                   segment->path, directory_length, segment->path);
         return EXDEV;
     }
-    return why;
+    return trouble;
 }

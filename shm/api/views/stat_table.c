@@ -15,7 +15,8 @@
 #include "shm/api/report_reply.h"
 #include "shm/limits/caps.h"
 
-/* A process keeps its chunks until it exits, so their free entries are of no use to others. */
+/* Count all slot records of the chunks that processes have taken. A process keeps its chunks
+ * until it exits, so their free records are of no use to others. */
 static uint32_t count_allocated_slot_records(const struct segment *segment) {
     uint32_t chunks = 0;
 
@@ -25,6 +26,7 @@ static uint32_t count_allocated_slot_records(const struct segment *segment) {
     return chunks * SLOTS_PER_CHUNK;
 }
 
+/* Count the overridden rules whose override has not ended. */
 static uint32_t count_overrides_in_rule_set(const struct ruleset rules) {
     const uint64_t now = (uint64_t)time(NULL);
     struct compiled compiled;
@@ -47,12 +49,13 @@ static uint32_t count_overrides(const struct segment *segment) {
     return MAX(active, pending);
 }
 
-/* Tombstones are left out, because a new throttle replaces them. */
+/* Count the throttles in force. One that was ended early stays in the table as a tombstone, but
+ * is left out here, because a new throttle replaces it. */
 static uint32_t count_throttles(const struct segment *segment) {
     struct throttle_entry found;
     uint32_t used = 0;
 
-    for (uint32_t next = 0; throttle_next(segment, &next, &found);) {
+    for (uint32_t row = 0; throttle_next(segment, &row, &found);) {
         if (!found.override.over) {
             used++;
         }
@@ -80,6 +83,7 @@ int slotshare_stat_table(slotshare *handle, enum slotshare_table table, uint32_t
         return set_used_and_max(used, max, count_allocated_slot_records(segment),
                                 segment->chunk_max * SLOTS_PER_CHUNK);
     case SLOTSHARE_TABLE_OWNERS:
+        /* Workers cannot have record 0, which means none, nor those that are kept for bridges. */
         return set_used_and_max(used, max, readonly_owners_used(segment, 1 + OWNERS_BRIDGE),
                                 segment->owner_max - 1 - OWNERS_BRIDGE);
     case SLOTSHARE_TABLE_OVERRIDES:
