@@ -1,6 +1,18 @@
 /* SPDX-License-Identifier: MIT */
-/* Open, pin, retire and reopen the handle that a process's SMTP clients share. The header has the
- * rules. */
+/*
+ * The handle that all SMTP clients of a process share, and that is opened again when its segment
+ * is removed or replaced. A client *pins* the handle while it uses it. An attachment has four
+ * states:
+ *
+ *   UNOPENED -> DORMANT   the segment was opened. A failure is retried after ATTACHMENT_REOPEN_MS
+ *   DORMANT  -> SERVING   a client needs the handle, so the process becomes an owner in the segment
+ *   SERVING  -> DORMANT   in the child of a fork(), which does not inherit that ownership
+ *   SERVING  -> RETIRED   the segment is obsolete; also from DORMANT. No new pins are given
+ *   RETIRED  -> UNOPENED  the last pin has gone, and the handle is closed
+ *
+ * While it is SERVING, a thread checks the segment every second, so that a pin needs neither a
+ * lock nor a system call. One mutex protects all attachments of the process.
+ */
 #include "shm/api/smtp/attachment.h"
 
 #include <errno.h>
@@ -12,7 +24,7 @@
 
 #include "shm/api/thread.h"
 
-enum { CHECK_S = 1 };
+enum { CHECK_INTERVAL_S = 1 };
 
 enum attachment_state {
     UNOPENED, /* there is no handle, and `result` says why */
@@ -21,20 +33,21 @@ enum attachment_state {
     RETIRED,
 };
 
-/* All but `pins` changes under the mutex. seq_cst: either a new pin sees RETIRED, or the thread
- * that would close the handle sees the pin. */
+/* Every field but `pins` changes only under the mutex. The atomic ones are accessed with plain
+ * operators, which are seq_cst: either a new pin sees RETIRED, or the thread that would close the
+ * handle sees the pin. */
 struct attachment {
     _Atomic enum attachment_state state;
     _Atomic unsigned pins;
-    _Atomic bool has_thread; /* without it, each pin checks the segment itself */
-    slotshare *handle;
-    slotshare_queue *queue;
-    bool had_limits;
-    uint64_t reopen_at; /* on clock_coarse() */
-    int result;         /* of a pin while the state is not SERVING */
-    char reason[ATTACHMENT_REASON_BYTES];
+    _Atomic bool has_thread; /* watch_segment() runs; if not, each pin checks the segment */
+    slotshare *handle;       /* NULL while UNOPENED */
+    slotshare_queue *queue;  /* for non-blocking clients; NULL until one needs it */
+    bool had_limits;         /* an opening has shown that this host has limits; never reset */
+    uint64_t reopen_at;      /* the earliest time of the next opening, on clock_coarse() */
+    int result;              /* why no pin can be given while the state is not SERVING */
+    char reason[ATTACHMENT_REASON_BYTES]; /* the text for `result` */
     struct attachment *next;
-    char config[];
+    char config[]; /* the path of the configuration file; "": this host's usual one */
 };
 
 static pthread_mutex_t mutex = PTHREAD_MUTEX_INITIALIZER;
@@ -56,7 +69,8 @@ static void set_result(struct attachment *self, int result, const char *reason) 
     (void)snprintf(self->reason, sizeof self->reason, "%s", reason);
 }
 
-/* Without the right to read this host's file, a worker can still use the usual segment. */
+/* Return the configuration file to pass to slotshare_open(), or NULL for none. A worker that may
+ * not read this host's file can still use the usual segment. */
 static const char *config_to_open(const struct attachment *self) {
     if (self->config[0] != '\0') {
         return self->config;
@@ -65,7 +79,8 @@ static const char *config_to_open(const struct attachment *self) {
     return usual != NULL && eaccess(usual, R_OK) == 0 ? usual : NULL;
 }
 
-/* Leave a handle as the child of a fork() inherits it. */
+/* slotshare_open() has made this process an owner. Undo that, and leave the handle as the child
+ * of a fork() inherits it: mapped, and ready to attach at its first use. */
 static void give_up_ownership(slotshare *handle) {
     pthread_mutex_lock(&handle->mutex);
     handle_detach(handle);
@@ -73,6 +88,7 @@ static void give_up_ownership(slotshare *handle) {
     pthread_mutex_unlock(&handle->mutex);
 }
 
+/* Try to go from UNOPENED to DORMANT. On failure, `result` and `reason` say why. */
 static void open_handle(struct attachment *self) {
     const struct slotshare_options options = {.size = sizeof options,
                                               .config = config_to_open(self),
@@ -81,7 +97,9 @@ static void open_handle(struct attachment *self) {
     self->reopen_at = clock_coarse() + ATTACHMENT_REOPEN_MS;
     self->result = slotshare_open(&self->handle, NULL, &options);
 
-    /* After chroot(), every host looks as if it had no limits. */
+    /* SLOTSHARE_ENOSEGMENT lets mail go without limits. But after chroot(), every host looks as if
+     * it had none, so do not believe it once this host has had limits. Every other result shows
+     * that it has some, except a lack of resources. */
     const bool lacks_resources = self->result == SLOTSHARE_ESYSTEM && errno != EACCES;
     if (self->result == SLOTSHARE_ENOSEGMENT && self->had_limits) {
         set_result(self, SLOTSHARE_EGONE,
@@ -113,6 +131,8 @@ static void retire(struct attachment *self) {
     close_if_retired_and_unused(self);
 }
 
+/* Return whether the handle's segment was closed, removed or replaced, or must make way for one
+ * of another version. */
 static bool is_obsolete(slotshare *handle) {
     struct segment *segment = &handle->segment;
     if (segment_is_closed(segment) || segment_awaits_replacement(segment)) {
@@ -122,7 +142,8 @@ static bool is_obsolete(slotshare *handle) {
         return false;
     }
 
-    /* After chroot(), a missing path proves nothing. The lock file must be visible, or removed. */
+    /* The path no longer leads to this segment, but after chroot() that proves nothing. So believe
+     * it only if the lock file is still visible by its path, or was removed as well. */
     struct stat lock_file;
     if (stat(segment->lock_path, &lock_file) == 0) {
         return true;
@@ -139,7 +160,8 @@ static void retire_if_obsolete(struct attachment *self) {
     }
 }
 
-/* Check the segment only as its owner, because until then another one can replace it. */
+/* Try to go from DORMANT to SERVING. The segment is checked only after this process has become
+ * an owner, because until then another process can replace it. */
 static void become_owner_if_dormant(struct attachment *self) {
     if (self->handle == NULL || self->state != DORMANT) {
         return;
@@ -159,13 +181,15 @@ static void become_owner_if_dormant(struct attachment *self) {
 
 /* ---- the thread ---- */
 
+/* The thread: retire the handle when its segment becomes obsolete, even if no client calls. It
+ * ends when the attachment stops SERVING. */
 static void *watch_segment(void *attachment) {
     struct attachment *self = attachment;
 
     lock();
     while (self->state == SERVING) {
         unlock();
-        (void)sleep(CHECK_S);
+        (void)sleep(CHECK_INTERVAL_S);
         lock();
         retire_if_obsolete(self);
     }
@@ -195,6 +219,7 @@ static void try_to_serve(struct attachment *self) {
 
 /* ---- fork() ---- */
 
+/* The child has no pins and no threads, and is no owner. The mutex was locked before the fork(). */
 static void reset_in_child(void) {
     fork_count++;
     for (struct attachment *each = attachments; each != NULL; each = each->next) {
@@ -250,6 +275,7 @@ struct attachment *attachment_get(const char *config) {
 }
 
 int attachment_pin(struct attachment *self, slotshare **out, char reason[ATTACHMENT_REASON_BYTES]) {
+    /* The fast path. Pin before reading the state, so that the handle cannot close meanwhile. */
     self->pins++;
     if (self->state == SERVING && self->has_thread) {
         *out = self->handle;
@@ -287,6 +313,7 @@ bool attachment_is_current(struct attachment *self, const slotshare *pinned) {
         return self->state == SERVING;
     }
 
+    /* The connection was opened without limits. That stays right until this host gets some. */
     lock();
     try_to_serve(self);
     const bool has_limits = self->had_limits;

@@ -10,7 +10,7 @@
  *  1. A process becomes an owner with its first connection. A parent that only forks never does.
  *  2. A client *pins* the handle from its request for a slot until its connection has closed.
  *  3. An obsolete handle is *retired*: it gets no new pins, and is closed with the last one.
- *  4. A thread looks for that each second, because an idle process makes no calls.
+ *  4. A thread checks the segment each second, because an idle process makes no calls.
  */
 #include "shm/api/handle.h"
 

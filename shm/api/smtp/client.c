@@ -1,5 +1,15 @@
 /* SPDX-License-Identifier: MIT */
-/* Create and free an SMTP client, and count its messages under the rate limits. */
+/*
+ * Create and free an SMTP client, and count its messages under the rate limits. The steps in
+ * connection.c and transaction.c are built on these functions.
+ *
+ * A client has a handle only while it has, or asks for, a connection on a host with limits.
+ * Without one, every count succeeds.
+ *
+ * The first message of a connection is *prepaid*: short rate limits count it when the slot is
+ * acquired. smtp_count_attempt() therefore counts only the recipients that the prepayment does
+ * not cover.
+ */
 #include "shm/api/smtp/client.h"
 
 #include <stdlib.h>
@@ -35,6 +45,7 @@ bool smtp_enter(slotshare_smtp *smtp) {
         return false;
     }
 
+    /* After a fork(), the slot and the pin belong to the parent, so just forget them. */
     if (smtp->fork_count != attachment_fork_count()) {
         smtp->fork_count = attachment_fork_count();
         smtp->session = (struct smtp_session){0};
@@ -51,18 +62,19 @@ void smtp_unpin(slotshare_smtp *smtp) {
     }
 }
 
-int smtp_count(slotshare_smtp *smtp, unsigned recipients, unsigned what, uint64_t *retry_ms) {
+int smtp_count(slotshare_smtp *smtp, unsigned recipients, unsigned count_flags,
+               uint64_t *retry_ms) {
     if (smtp->session.handle == NULL) {
         return SLOTSHARE_OK;
     }
 
     const struct slotshare_connection names = envelope_names(&smtp->mail);
-    return message_count(smtp->session.handle, &names, recipients, what | COUNT_EXPECT_SHARE,
+    return message_count(smtp->session.handle, &names, recipients, count_flags | COUNT_EXPECT_SHARE,
                          retry_ms);
 }
 
 unsigned smtp_prepaid_recipients(const slotshare_smtp *smtp) {
-    /* By then, the count has left the window of each short rate limit. */
+    /* A prepayment expires when it has left even the longest window of a short rate limit. */
     const bool has_expired =
         clock_coarse() - smtp->prepaid_at > conf_padded_window_ms(CONF_SECONDS_STORED);
     if (smtp->prepaid == 0 || has_expired ||

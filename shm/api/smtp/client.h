@@ -70,8 +70,9 @@ bool smtp_enter(slotshare_smtp *smtp);
 /** Give up the handle of the session, if it has one. */
 void smtp_unpin(slotshare_smtp *smtp);
 
-/** Count the present message as message_count() does. Without limits, that always succeeds. */
-int smtp_count(slotshare_smtp *smtp, unsigned recipients, unsigned what, uint64_t *retry_ms);
+/** Count the present message as message_count() does. Without limits, that always succeeds.
+ * @param count_flags  enum slotshare_counting, and the further flags of slots/message.h */
+int smtp_count(slotshare_smtp *smtp, unsigned recipients, unsigned count_flags, uint64_t *retry_ms);
 
 /** Return how many recipients are prepaid under the limits of the present message. */
 unsigned smtp_prepaid_recipients(const slotshare_smtp *smtp);

@@ -1,6 +1,16 @@
 /* SPDX-License-Identifier: MIT */
-/* The two ends of a connection: slotshare_smtp_connect() acquires its slot, and
- * slotshare_smtp_closed() releases it. */
+/*
+ * The two ends of a connection: slotshare_smtp_connect() acquires its slot, and
+ * slotshare_smtp_closed() releases it. client.h has the stages of a client.
+ *
+ * To connect, a client pins the process's handle, checks the quotas of its first message, and
+ * requests a slot. The slot comes with a *prepayment*: short rate limits count the first message
+ * at once, and not at MAIL FROM.
+ *
+ * A blocking client waits for the slot in the acquire. A non-blocking one joins the queue of the
+ * handle and returns SLOTSHARE_AGAIN. The queue makes its descriptor readable when there is a
+ * result, which the next call of slotshare_smtp_connect() takes.
+ */
 #include <errno.h>
 
 #include "shm/api/slots/message.h"
@@ -12,30 +22,39 @@
  * longer, or messages that were counted at different times would leave together. */
 enum { PREPAID_MS = 1000 };
 
-/* Check the limits that the slot will not count. */
+/* Arguments of acquire_slot(). */
+enum { NO_MESSAGE_TO_PREPAY = 0, NO_WAIT = 0 };
+
+/* Check, without counting, the limits of the first message that the acquire will not look at.
+ * These are its quotas, or all of its rate limits if the number of its recipients is unknown. */
 static int check_first_message(slotshare_smtp *smtp, uint64_t *retry_ms) {
     const unsigned check = SLOTSHARE_COUNT_MESSAGE | COUNT_ONLY_CHECK;
     if (smtp->mail.recipients == 0) {
-        const int result = smtp_count(smtp, 1, check, NULL);
+        const int result = smtp_count(smtp, /* recipients = */ 1, check, /* retry_ms = */ NULL);
         if (result != SLOTSHARE_FULL) {
             return result;
         }
-        smtp->mail.recipients = 1; /* only a message has a place in the line of a rate limit */
+
+        /* The client must wait, and only an acquire with a message can wait for a rate limit. */
+        smtp->mail.recipients = 1;
     }
     return smtp_count(smtp, smtp->mail.recipients, check | SLOTSHARE_COUNT_ACCEPTED, retry_ms);
 }
 
-/* @param recipients  of the message to prepay; 0: none */
+/* Acquire the slot of the session.
+ * @param recipients  of the message to prepay, or NO_MESSAGE_TO_PREPAY */
 static int acquire_slot(slotshare_smtp *smtp, unsigned recipients, int wait_ms) {
     struct smtp_session *session = &smtp->session;
     const struct slotshare_connection names = envelope_names(&smtp->mail);
 
-    if (recipients == 0) {
+    if (recipients == NO_MESSAGE_TO_PREPAY) {
         return slotshare_acquire_wait(session->handle, &names, &session->slot, wait_ms);
     }
-    return slotshare_acquire_for(session->handle, &names, recipients, &session->slot, wait_ms, -1);
+    return slotshare_acquire_for(session->handle, &names, recipients, &session->slot, wait_ms,
+                                 /* fd = */ -1);
 }
 
+/* Put a request for a slot into the handle's queue. @return SLOTSHARE_AGAIN, or an error */
 static int join_queue(slotshare_smtp *smtp, int wait_ms) {
     slotshare_queue *queue = attachment_queue(smtp->attachment);
     if (queue == NULL) {
@@ -53,6 +72,7 @@ static int join_queue(slotshare_smtp *smtp, int wait_ms) {
     return SLOTSHARE_AGAIN;
 }
 
+/* Take the result of the queued request. @return SLOTSHARE_AGAIN: it is still waiting */
 static int take_slot_from_queue(slotshare_smtp *smtp) {
     struct slotshare_ready ready;
     if (!queue_take_result(smtp->session.queue, smtp, &ready)) {
@@ -64,6 +84,7 @@ static int take_slot_from_queue(slotshare_smtp *smtp) {
     return ready.result;
 }
 
+/* Return whether anybody on this host waits for one of the limits of this connection. */
 static bool has_waiters(const slotshare_smtp *smtp) {
     const struct slotshare_connection names = envelope_names(&smtp->mail);
     struct slotshare_explanation why;
@@ -80,21 +101,24 @@ static bool has_waiters(const slotshare_smtp *smtp) {
 }
 
 static int request_slot(slotshare_smtp *smtp) {
+    /* Reuse the prepayment of a connection that has just failed, but only if a slot is free now. */
     const bool is_prepaid =
         smtp_prepaid_recipients(smtp) > 0 && clock_coarse() - smtp->prepaid_at < PREPAID_MS;
-    if (is_prepaid && acquire_slot(smtp, 0, 0) == SLOTSHARE_OK) {
+    if (is_prepaid && acquire_slot(smtp, NO_MESSAGE_TO_PREPAY, NO_WAIT) == SLOTSHARE_OK) {
         return SLOTSHARE_OK;
     }
     smtp->prepaid = 0;
 
     const int wait_ms = smtp_step_ms_left(smtp);
-    if (smtp->timer < 0 || wait_ms == 0) {
+    const bool is_blocking = smtp->timer < 0;
+    if (is_blocking || wait_ms == 0) {
         return acquire_slot(smtp, smtp->mail.recipients, wait_ms);
     }
 
-    /* A try may pass the waiters (wait.h), and would take back the slot that was just yielded. */
+    /* An acquire without waiting can overtake the waiters (wait.h), and would take back a slot that
+     * this client has just given up for them. So try one only if nobody waits. */
     if (!has_waiters(smtp)) {
-        const int result = acquire_slot(smtp, smtp->mail.recipients, 0);
+        const int result = acquire_slot(smtp, smtp->mail.recipients, NO_WAIT);
         if (result != SLOTSHARE_FULL) {
             return result;
         }
@@ -102,6 +126,7 @@ static int request_slot(slotshare_smtp *smtp) {
     return join_queue(smtp, wait_ms);
 }
 
+/* One try of slotshare_smtp_connect(); see smtp_try in step.h. */
 static int try_connect(slotshare_smtp *smtp, uint64_t *retry_ms) {
     if (smtp->session.queue != NULL) {
         return take_slot_from_queue(smtp);
@@ -115,7 +140,7 @@ static int try_connect(slotshare_smtp *smtp, uint64_t *retry_ms) {
         return result;
     }
     if (smtp->session.handle == NULL) {
-        return SLOTSHARE_OK;
+        return SLOTSHARE_OK; /* this host has no limits */
     }
 
     result = check_first_message(smtp, retry_ms);
@@ -130,6 +155,7 @@ static void begin_session(slotshare_smtp *smtp) {
     smtp->session.owes_outcome = true;
     smtp->first = smtp->mail;
 
+    /* The acquire has counted the message, unless an earlier prepayment was reused. */
     if (smtp->prepaid == 0 && smtp->session.handle != NULL) {
         smtp->prepaid = smtp->mail.recipients;
         smtp->prepaid_at = clock_coarse();
@@ -145,7 +171,8 @@ int slotshare_smtp_connect(slotshare_smtp *smtp, const struct slotshare_mail *fi
         return smtp_step_misused(smtp, "call slotshare_smtp_closed() before the next connection");
     }
 
-    if (smtp->session.deadline == 0) { /* a step that waits keeps its message */
+    /* A call that continues after SLOTSHARE_AGAIN keeps the message of the first call. */
+    if (smtp->session.deadline == 0) {
         const char *problem = envelope_read(&smtp->mail, first);
         if (problem != NULL) {
             return smtp_step_misused(smtp, problem);
@@ -166,17 +193,17 @@ void slotshare_smtp_closed(slotshare_smtp *smtp) {
         return;
     }
     struct smtp_session *session = &smtp->session;
-    const int why = errno;
+    const int saved_errno = errno;
 
     (void)slotshare_queue_cancel(session->queue, smtp);
     smtp_step_cancel(smtp);
 
     if (session->stage != SMTP_CLOSED && session->handle != NULL) {
-        smtp_record_failure(smtp);
+        smtp_record_failure(smtp); /* if an attempt is still under way */
         (void)slotshare_release(session->handle, session->slot);
     }
 
     smtp_unpin(smtp);
     *session = (struct smtp_session){0};
-    errno = why;
+    errno = saved_errno;
 }

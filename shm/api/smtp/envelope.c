@@ -1,5 +1,14 @@
 /* SPDX-License-Identifier: MIT */
-/* Check and copy the names of a caller's message, and compare the limits of two messages. */
+/*
+ * Check and copy the names of a caller's message, and compare the limits of two messages.
+ *
+ * Three names decide which limits apply: the recipients' domain, the MX host, and the
+ * *identity*, which joins the binding, the source address and the sender into one string
+ * (sender.h). The program chooses the binding and the address, so an invalid one is an error.
+ * Outsiders choose the other names, so any value of theirs is accepted.
+ *
+ * The functions that check something return NULL, or a static text that says what is wrong.
+ */
 #include "shm/api/smtp/envelope.h"
 
 #include "base/macros.h"
@@ -17,7 +26,8 @@ static bool is_given(const char *text) {
     return text != NULL && text[0] != '\0';
 }
 
-/* A program that was compiled with a later version has further fields, which must be 0. */
+/* Check the size field of the caller's structure. A program that was compiled with a later
+ * version has further fields, which must be 0. */
 static const char *check_size(const struct slotshare_mail *mail) {
     enum { MAIL_SIZE_MAX = 4096 };
     if (mail == NULL || mail->size < sizeof *mail || mail->size > MAIL_SIZE_MAX) {
@@ -45,14 +55,15 @@ static const char *read_identity(char out[SLOTSHARE_BINDING_MAX + 1],
         return "slotshare_mail.source_address is not an IP address";
     }
 
-    /* Without a binding, the address stands for it: source_address.h. */
+    /* Without a binding, the address takes the place of the binding (source_address.h). */
     char joined[SLOTSHARE_BINDING_MAX + 1];
     identity_join_binding_address(joined, binding, address);
     (void)slotshare_with_sender(out, is_given(binding) ? joined : address, mail->sender);
     return NULL;
 }
 
-/* Outsiders choose these names. One that no configuration can have must not hold mail for ever. */
+/* Normalize a domain or a host. An invalid one becomes "", as if it were not given, because a
+ * name that no configuration can have must not delay mail for ever. */
 static void read_domain(char out[SLOTSHARE_DOMAIN_MAX + 1], const char *name) {
     if (name_normalize_domain(name, out, SLOTSHARE_DOMAIN_MAX) < 0) {
         out[0] = '\0';
@@ -81,7 +92,8 @@ const char *envelope_read(struct envelope *out, const struct slotshare_mail *mai
     return NULL;
 }
 
-/* Return a hash of the set of counters that have a limit. */
+/* Return a hash of the set of counters that limit an envelope, in whatever order. It is 0 if
+ * there are none, or if they cannot be found. */
 static uint64_t hash_limits(const slotshare *handle, enum envelope_limits which,
                             const struct envelope *envelope) {
     const struct slotshare_connection names = envelope_names(envelope);

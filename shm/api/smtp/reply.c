@@ -1,5 +1,19 @@
 /* SPDX-License-Identifier: MIT */
-/* Parse the lines that a receiver sends to an SMTP client, and act on each whole reply. */
+/*
+ * Parse the lines that a receiver sends to an SMTP client, and act on each whole reply. A reply
+ * has one or more lines, and all but the last have a hyphen after the code:
+ *
+ *   421-4.7.0 Too many connections
+ *   421 4.7.0 Try again later
+ *
+ * A *refusal* is a reply with a code of 400 or more. Its lines are collected in session.lines,
+ * and it is reported to the back-off. The refusal that decides the attempt is kept in
+ * session.refusal.
+ *
+ * An *attempt* is a connection up to its first message, or one message. It ends with one
+ * *outcome*: accepted, deferred, rejected or unreachable. session.owes_outcome is set until that
+ * is recorded.
+ */
 #include "shm/api/smtp/reply.h"
 
 #include <string.h>
@@ -8,7 +22,19 @@
 #include "shm/api/slots/message.h"
 #include "shm/table/outcome_ring.h"
 
-enum { CODE_DIGITS = 3 };
+enum {
+    CODE_DIGITS = 3,
+    FIRST_REFUSAL_CODE = 400,
+};
+
+/* These take the text of a refusal, which begins with its code, or "". */
+static bool is_temporary(const char *refusal) {
+    return refusal[0] == '4';
+}
+
+static bool is_permanent(const char *refusal) {
+    return refusal[0] == '5';
+}
 
 /* ---- the back-off ---- */
 
@@ -30,6 +56,7 @@ static bool may_refuse_only_some(const slotshare_smtp *smtp) {
 
 /* ---- outcomes ---- */
 
+/* Record the outcome of the attempt that is under way, if there is one, for `slotshare status`. */
 static void record_outcome(slotshare_smtp *smtp, enum outcome_kind kind, const char *reply) {
     struct smtp_session *session = &smtp->session;
     if (session->owes_outcome && session->handle != NULL) {
@@ -46,13 +73,15 @@ static void record_outcome(slotshare_smtp *smtp, enum outcome_kind kind, const c
 
 void smtp_record_failure(slotshare_smtp *smtp) {
     const char *refusal = smtp->session.refusal;
+
+    /* No content has followed, so report the refusal that note_refusal() has held back. */
     if (refusal[0] != '\0' && may_refuse_only_some(smtp)) {
         report_refusal(smtp, refusal);
     }
 
     if (smtp->session.stage == SMTP_DIALING) {
         record_outcome(smtp, OUTCOME_UNREACHABLE, "");
-    } else if (refusal[0] == '5') {
+    } else if (is_permanent(refusal)) {
         record_outcome(smtp, OUTCOME_REJECTED, refusal);
     } else {
         record_outcome(smtp, OUTCOME_DEFERRED, refusal);
@@ -62,7 +91,7 @@ void smtp_record_failure(slotshare_smtp *smtp) {
 /* ---- whole replies ---- */
 
 static bool is_refusal(int code) {
-    return code >= 400;
+    return code >= FIRST_REFUSAL_CODE;
 }
 
 static void note_refusal(slotshare_smtp *smtp) {
@@ -71,19 +100,24 @@ static void note_refusal(slotshare_smtp *smtp) {
         report_refusal(smtp, session->lines);
     }
 
-    /* The first refusal causes the others, but one deferred recipient keeps the message alive. */
-    if (session->refusal[0] == '\0' || (session->refusal[0] == '5' && session->lines[0] == '4')) {
+    /* Keep the first refusal, because later ones follow from it. But prefer a temporary one,
+     * because one deferred recipient keeps the message in the queue. */
+    if (session->refusal[0] == '\0' ||
+        (is_permanent(session->refusal) && is_temporary(session->lines))) {
         memcpy(session->refusal, session->lines, sizeof session->refusal);
     }
 }
 
-/* With pipelining, the replies to MAIL and RCPT can come after slotshare_smtp_data(). */
+/* Return whether the present reply is the one to the content of a message. It is if it follows a
+ * 354. It also is if the replies to MAIL and to each accepted RCPT have come already; with
+ * pipelining, those can come after slotshare_smtp_data(). */
 static bool answers_content(const struct smtp_session *session) {
     return session->last_code == SMTP_SEND_CONTENT ||
            (session->stage == SMTP_CONTENT && session->replies > 1 + session->accepted);
 }
 
-/* The program has sent a message without asking. Count it now, so that the next one is held. */
+/* The program has sent a message without calling slotshare_smtp_data(), and perhaps without
+ * slotshare_smtp_mail(). Count the message now, so that the next one waits for it. */
 static void count_skipped_steps(slotshare_smtp *smtp) {
     smtp->mail.recipients = MAX(smtp->mail.recipients, 1);
     if (smtp->session.stage == SMTP_READY) {
@@ -94,7 +128,9 @@ static void count_skipped_steps(slotshare_smtp *smtp) {
     smtp->session.owes_outcome = true;
 }
 
+/* Act on the reply to the content: record the outcome, and get ready for the next message. */
 static void end_message(slotshare_smtp *smtp, int code) {
+    /* Deferred content does not use up the receiver's quotas (client.h). */
     if (smtp->session.stage == SMTP_CONTENT && code / 100 == 4) {
         message_refund_receiver(smtp->session.handle, &smtp->session.counted);
     }
@@ -133,7 +169,7 @@ static void handle_reply(slotshare_smtp *smtp, int code) {
 
 /* ---- lines ---- */
 
-/* @return 0: the line does not begin with a reply code */
+/* Return the reply code, from 200 to 599, with which a line begins; 0: it has none. */
 static int parse_code(const char *line, size_t length) {
     if (length < CODE_DIGITS || line[0] < '2' || line[0] > '5') {
         return 0;
@@ -149,10 +185,12 @@ static int parse_code(const char *line, size_t length) {
     return code;
 }
 
+/* Append a line to those of a refusal, after a newline. What does not fit is dropped. */
 static void append_line(char lines[REPLY_READ + 1], const char *line, size_t length) {
     size_t used = strlen(lines);
     if (used > 0 && used < REPLY_READ) {
-        lines[used++] = '\n';
+        lines[used] = '\n';
+        used++;
     }
 
     const size_t kept = MIN(length, REPLY_READ - used);
@@ -172,7 +210,8 @@ static void handle_line(slotshare_smtp *smtp, const char *line, size_t length) {
     if (is_refusal(code)) {
         append_line(smtp->session.lines, line, length);
     }
-    if (length == CODE_DIGITS || line[CODE_DIGITS] != '-') {
+    const bool is_last_line = length == CODE_DIGITS || line[CODE_DIGITS] != '-';
+    if (is_last_line) {
         handle_reply(smtp, code);
     }
 }
@@ -182,7 +221,8 @@ void slotshare_smtp_reply(slotshare_smtp *smtp, const char *text, size_t length)
         return;
     }
 
-    for (size_t start = 0; start < length;) {
+    size_t start = 0;
+    while (start < length) {
         const char *newline = memchr(text + start, '\n', length - start);
         const size_t end = newline != NULL ? (size_t)(newline - text) : length;
         handle_line(smtp, text + start, end - start);

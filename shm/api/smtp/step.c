@@ -1,5 +1,15 @@
 /* SPDX-License-Identifier: MIT */
-/* Repeat a step of an SMTP client until its deadline, and describe why its mail is held. */
+/*
+ * Repeat a step of an SMTP client (connect, mail or data) until it succeeds or its deadline has
+ * passed, and describe why its mail must wait.
+ *
+ * A step is a function that tries once (smtp_try), and can say when another try may succeed. A
+ * blocking client sleeps until then. A non-blocking client has a timerfd, which its program
+ * polls: the step sets that timer and returns SLOTSHARE_AGAIN. session.deadline stays set
+ * meanwhile, which is how the next call knows that it continues the step.
+ *
+ * Each step leaves its explanation in smtp->hold, which slotshare_smtp_why() returns.
+ */
 #include "shm/api/smtp/step.h"
 
 #include <limits.h>
@@ -10,9 +20,16 @@
 #include "base/macros.h"
 
 enum {
-    RETRY_MS = 1000,      /* if nothing better is known; also the longest sleep between two tries */
-    RETRY_MAX_MS = 60000, /* because an operator can raise a limit at any time */
+    DEFAULT_RETRY_MS = 1000, /* the advice when to retry, if nothing better is known */
+    RETRY_MAX_MS =
+        60000,           /* the longest advice, because an operator can raise a limit at any time */
+    PAUSE_MAX_MS = 1000, /* the longest pause between two tries of one step */
 };
+
+/* Special times for set_timer(). */
+enum { TIMER_OFF = 0, TIMER_AT_ONCE = 1 };
+
+enum { NS_PER_MS = 1000000, NS_PER_S = 1000000000 };
 
 /* ---- the descriptor ---- */
 
@@ -28,21 +45,22 @@ int slotshare_smtp_nonblocking(slotshare_smtp *smtp) {
     return smtp->timer >= 0 ? smtp->timer : SLOTSHARE_ESYSTEM;
 }
 
-/* Make the descriptor unreadable for this time; 0: until it is set again. */
+/* Make the client's descriptor unreadable now, and readable after `ns` nanoseconds. With
+ * TIMER_OFF, it stays unreadable. */
 static void set_timer(const slotshare_smtp *smtp, long ns) {
-    enum { NS_PER_S = 1000000000 };
-    const struct itimerspec when = {.it_value = {ns / NS_PER_S, ns % NS_PER_S}};
+    const struct itimerspec when = {
+        .it_value = {.tv_sec = ns / NS_PER_S, .tv_nsec = ns % NS_PER_S}};
     (void)timerfd_settime(smtp->timer, 0, &when, NULL);
 }
 
 void smtp_step_wake(void *smtp) {
-    set_timer(smtp, 1);
+    set_timer(smtp, TIMER_AT_ONCE);
 }
 
 void smtp_step_cancel(slotshare_smtp *smtp) {
     if (smtp->session.deadline != 0) {
         smtp->session.deadline = 0;
-        set_timer(smtp, 0);
+        set_timer(smtp, TIMER_OFF);
     }
 }
 
@@ -50,16 +68,18 @@ void smtp_step_cancel(slotshare_smtp *smtp) {
 
 const struct slotshare_hold *slotshare_smtp_why(const slotshare_smtp *smtp) {
     static const struct slotshare_hold no_client = {
-        .reason = "the client is NULL: slotshare_smtp_new() had no memory", .retry_ms = RETRY_MS};
+        .reason = "the client is NULL: slotshare_smtp_new() had no memory",
+        .retry_ms = DEFAULT_RETRY_MS};
     return smtp != NULL ? &smtp->hold : &no_client;
 }
 
 int smtp_step_misused(slotshare_smtp *smtp, const char *reason) {
-    smtp->hold = (struct slotshare_hold){.reason = reason, .retry_ms = RETRY_MS};
+    smtp->hold = (struct slotshare_hold){.reason = reason, .retry_ms = DEFAULT_RETRY_MS};
     return SLOTSHARE_EINVAL;
 }
 
-/* An open connection may fill its own limit, so there only the last refusal says what holds it. */
+/* Explain what has refused a step. An open connection may itself fill its limit on connections,
+ * so a full explanation would blame that limit. For one, explain only the last refusal. */
 static int explain_limits(const slotshare_smtp *smtp, struct slotshare_explanation *out) {
     if (smtp->session.stage != SMTP_CLOSED) {
         return slotshare_refused(smtp->session.handle, out);
@@ -69,6 +89,7 @@ static int explain_limits(const slotshare_smtp *smtp, struct slotshare_explanati
     return slotshare_explain_for(smtp->session.handle, &names, MAX(smtp->mail.recipients, 1), out);
 }
 
+/* Put the limit that has refused into smtp->hold, unless it admits again by now. */
 static void describe_refusal(slotshare_smtp *smtp, int result) {
     struct slotshare_explanation why;
     if (explain_limits(smtp, &why) != SLOTSHARE_OK || why.would_admit) {
@@ -80,7 +101,8 @@ static void describe_refusal(slotshare_smtp *smtp, int result) {
     smtp->hold.reason = smtp->reason;
     smtp->hold.another_host = why.another_host;
 
-    /* A larger share comes only to a host that keeps asking. */
+    /* A larger share comes only to a host that keeps asking. So if one may come, keep the short
+     * default, and do not advise waiting for the limit's window. */
     const bool share_can_grow = limit->share < limit->limit && limit->cluster_in_use < limit->limit;
     if (result == SLOTSHARE_ERECIPIENTS) {
         smtp->hold.max_recipients = (unsigned)limit->limit;
@@ -89,12 +111,14 @@ static void describe_refusal(slotshare_smtp *smtp, int result) {
     }
 }
 
+/* Complete smtp->hold for the result of a step. A reason that the try has set stays, unless a
+ * limit has refused. */
 static void describe_result(slotshare_smtp *smtp, int result) {
     if (smtp->hold.reason == NULL) {
         smtp->hold.reason = slotshare_strerror(result);
     }
     if (result < 0 || result == SLOTSHARE_FULL || smtp->session.last_code == SMTP_GOING_DOWN) {
-        smtp->hold.retry_ms = RETRY_MS;
+        smtp->hold.retry_ms = DEFAULT_RETRY_MS;
     }
     if (result == SLOTSHARE_FULL || result == SLOTSHARE_ERECIPIENTS) {
         describe_refusal(smtp, result);
@@ -125,17 +149,18 @@ static int try_in_segment(slotshare_smtp *smtp, smtp_try *try_once, uint64_t *re
     return result;
 }
 
+/* Repeat a try while the next one would still begin before the deadline. */
 static int try_until_deadline(slotshare_smtp *smtp, smtp_try *try_once) {
     for (;;) {
-        uint64_t retry_ms = UINT64_MAX;
+        uint64_t retry_ms = UINT64_MAX; /* stays so if another try cannot help */
         const int result = try_in_segment(smtp, try_once, &retry_ms);
         if (result == SLOTSHARE_OK || retry_ms > (uint64_t)smtp_step_ms_left(smtp)) {
             return result;
         }
 
-        const int pause_ms = (int)MIN(retry_ms, RETRY_MS);
+        const int pause_ms = (int)MIN(retry_ms, PAUSE_MAX_MS);
         if (smtp->timer >= 0) {
-            set_timer(smtp, pause_ms * 1000000L);
+            set_timer(smtp, pause_ms * (long)NS_PER_MS);
             return SLOTSHARE_AGAIN;
         }
         (void)poll(NULL, 0, pause_ms);
@@ -145,7 +170,7 @@ static int try_until_deadline(slotshare_smtp *smtp, smtp_try *try_once) {
 int smtp_step_run(slotshare_smtp *smtp, smtp_try *try_once, unsigned wait_ms) {
     const bool is_repeated = smtp->session.deadline != 0;
     if (is_repeated) {
-        set_timer(smtp, 0); /* before the try, so that no wake-up is lost */
+        set_timer(smtp, TIMER_OFF); /* before the try, so that no wake-up is lost */
     } else {
         smtp->session.deadline = clock_coarse() + MIN(wait_ms, (unsigned)INT_MAX);
     }
@@ -156,7 +181,7 @@ int smtp_step_run(slotshare_smtp *smtp, smtp_try *try_once, unsigned wait_ms) {
     if (result != SLOTSHARE_AGAIN) {
         smtp->session.deadline = 0;
         if (is_repeated) {
-            set_timer(smtp, 0); /* a wake-up can have come during the try */
+            set_timer(smtp, TIMER_OFF); /* a wake-up can have come during the try */
         }
     }
     return result;

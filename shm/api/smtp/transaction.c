@@ -1,5 +1,15 @@
 /* SPDX-License-Identifier: MIT */
-/* The steps in an open connection: whether it may stay, begin a message, and send its content. */
+/*
+ * The steps of an SMTP client in an open connection (client.h has its stages):
+ *
+ *   slotshare_smtp_idle()  may the connection stay open without a message?
+ *   slotshare_smtp_mail()  may a message begin? Quotas are checked, and short rate limits count it.
+ *   slotshare_smtp_data()  may its content be sent? Quotas count its accepted recipients.
+ *
+ * A connection must close, with SLOTSHARE_EXCESS, if its slot is needed elsewhere or does not
+ * cover the next message. So that it gets some work done first, it has a *turn* of TURN_MS from
+ * its first message on, during which it does not give way to waiters on this host.
+ */
 #include "shm/api/slots/message.h"
 #include "shm/api/smtp/reply.h"
 #include "shm/api/smtp/step.h"
@@ -9,10 +19,12 @@
 #include "shm/table/slot.h"
 
 enum {
-    WAIT_MS = 5000,  /* the longest wait of a step, during which the slot is idle */
-    TURN_MS = 10000, /* for which a busy connection keeps a slot that others wait for */
-    COUNT_QUOTAS = SLOTSHARE_COUNT_MESSAGE | SLOTSHARE_COUNT_ACCEPTED,
+    STEP_WAIT_MS = 5000, /* the longest wait of a step, during which the slot is idle */
+    TURN_MS = 10000,     /* how long a busy connection keeps a slot that others wait for */
 };
+
+/* The flags with which smtp_count() counts a message under its quotas. */
+enum { COUNT_QUOTAS = SLOTSHARE_COUNT_MESSAGE | SLOTSHARE_COUNT_ACCEPTED };
 
 /* ---- whether the connection may stay ---- */
 
@@ -30,26 +42,29 @@ static enum turn present_turn(const struct smtp_session *session) {
     return clock_coarse() < session->turn_ends ? TURN_RUNNING : TURN_OVER;
 }
 
-/* relaxed: affects only the order of callers */
+/* Return whether a thread or a queue waits for any counter of this connection. The connection
+ * has one slot record for each counter: its first, and those that are linked to it.
+ * relaxed: the answer affects only the order of callers */
 static bool others_wait_for_slot(const struct segment *segment, slotshare_slot slot) {
     uint32_t records[SLOTSHARE_COUNTERS_MAX];
     if (slot_find_all_of_connection(segment, slot, records) != SLOTSHARE_OK) {
         return false;
     }
 
-    uint32_t waiters = 0;
+    uint32_t wait_flags = 0;
     for (uint32_t i = 0; i <= slot_linked_count(slot.tag); i++) {
         const uint32_t index =
             atomic_load_explicit(&segment->slots[records[i]].counter, memory_order_relaxed);
         const struct counter *counter = counter_at(segment, index);
         if (counter != NULL) {
-            waiters |= atomic_load_explicit(&counter->wait, memory_order_relaxed);
+            wait_flags |= atomic_load_explicit(&counter->wait, memory_order_relaxed);
         }
     }
-    return (waiters & (WAIT_SLEEPERS | WAIT_QUEUES)) != 0;
+    return (wait_flags & (WAIT_SLEEPERS | WAIT_QUEUES)) != 0;
 }
 
-/* Is this host drained, or one of the message's limits 0? If that is unknown, the mail waits. */
+/* Return whether this host is drained, or an enforced limit of the message is 0. If that cannot
+ * be found out, return true, so that the mail waits. */
 static bool is_paused(const slotshare_smtp *smtp) {
     slotshare *handle = smtp->session.handle;
     const struct slotshare_connection names = envelope_names(&smtp->mail);
@@ -67,14 +82,17 @@ static bool is_paused(const slotshare_smtp *smtp) {
     return false;
 }
 
-/* Nobody can cut a worker's message, so the last third of `drain` is left for it to end. */
+/* Return whether a message may still begin in a connection that must close by `deadline`.
+ * `drain` is the time that such a connection gets. Nobody can cut a worker's message, so the
+ * last third of that time is left for it to end. */
 static bool has_time_for_message(const struct segment *segment, uint64_t deadline) {
     /* relaxed: it never changes in a running cluster */
     const uint64_t drain_ms = atomic_load_explicit(&segment->header->drain, memory_order_relaxed);
     return clock_to_boottime_deadline(clock_boot() + drain_ms / 3) < deadline;
 }
 
-/* A slot can move to another host sooner than a receiver greets. That host waits for it until the
+/* Return whether the slot is within this host's share, or may carry one message nevertheless. A
+ * slot can move to another host sooner than a receiver greets. That host waits for it until the
  * deadline, so the first message still goes. Otherwise the hosts would only trade greetings. */
 static bool may_use_slot(const slotshare_smtp *smtp, enum turn turn) {
     const struct smtp_session *session = &smtp->session;
@@ -87,7 +105,7 @@ static bool may_use_slot(const slotshare_smtp *smtp, enum turn turn) {
     return result == SLOTSHARE_OK;
 }
 
-/* @return NULL: there is none */
+/* Return why the connection must close before its next message; NULL: it may stay. */
 static const char *find_reason_to_close(const slotshare_smtp *smtp, enum turn turn) {
     const struct smtp_session *session = &smtp->session;
     if (session->last_code == SMTP_GOING_DOWN) {
@@ -120,6 +138,7 @@ int slotshare_smtp_idle(slotshare_smtp *smtp) {
         return SLOTSHARE_OK;
     }
 
+    /* An idle connection gives way to everybody. */
     const char *reason = find_reason_to_close(smtp, TURN_OVER);
     if (reason == NULL) {
         return SLOTSHARE_OK;
@@ -130,6 +149,7 @@ int slotshare_smtp_idle(slotshare_smtp *smtp) {
 
 /* ---- MAIL FROM ---- */
 
+/* One try of slotshare_smtp_mail(); see smtp_try in step.h. */
 static int try_mail(slotshare_smtp *smtp, uint64_t *retry_ms) {
     smtp->hold.reason = find_reason_to_close(smtp, present_turn(&smtp->session));
     if (smtp->hold.reason != NULL) {
@@ -144,6 +164,7 @@ static int try_mail(slotshare_smtp *smtp, uint64_t *retry_ms) {
     return smtp_count_attempt(smtp, retry_ms);
 }
 
+/* Return whether the greeting, or the reply to MAIL FROM or to the content, is still missing. */
 static bool awaits_reply(const struct smtp_session *session) {
     return session->stage == SMTP_DIALING || session->stage == SMTP_CONTENT ||
            (session->stage == SMTP_ENVELOPE && session->replies == 0);
@@ -192,7 +213,7 @@ int slotshare_smtp_mail(slotshare_smtp *smtp, const struct slotshare_mail *mail)
         return smtp_step_misused(smtp, "set slotshare_mail.recipients before MAIL FROM");
     }
 
-    const int result = smtp_step_run(smtp, try_mail, WAIT_MS);
+    const int result = smtp_step_run(smtp, try_mail, STEP_WAIT_MS);
     if (result == SLOTSHARE_OK) {
         begin_envelope(&smtp->session);
     }
@@ -201,10 +222,12 @@ int slotshare_smtp_mail(slotshare_smtp *smtp, const struct slotshare_mail *mail)
 
 /* ---- the content ---- */
 
+/* One try of slotshare_smtp_data(); see smtp_try in step.h. */
 static int try_data(slotshare_smtp *smtp, uint64_t *retry_ms) {
     const unsigned accepted = smtp->session.accepted;
 
-    /* Short rate limits have not seen the recipients that were not announced. */
+    /* If more recipients were accepted than slotshare_smtp_mail() has counted, short rate limits
+     * must count the rest. Check the quotas first, so that nothing is counted if they refuse. */
     if (accepted > smtp->mail.recipients) {
         int result = smtp_count(smtp, accepted, COUNT_QUOTAS | COUNT_ONLY_CHECK, retry_ms);
         if (result == SLOTSHARE_OK) {
@@ -220,6 +243,8 @@ static int try_data(slotshare_smtp *smtp, uint64_t *retry_ms) {
     return smtp_count(smtp, accepted, COUNT_QUOTAS, retry_ms);
 }
 
+/* Copy the receipts of the count that this thread has just made. With them, the quotas get a
+ * refund if the content is deferred (reply.c). */
 static void keep_receipts(struct smtp_session *session) {
     struct thread *self;
     session->counted.quotas = 0;
@@ -242,12 +267,13 @@ int slotshare_smtp_data(slotshare_smtp *smtp, unsigned accepted) {
     }
 
     session->accepted = accepted;
-    const int result = smtp_step_run(smtp, try_data, WAIT_MS);
+    const int result = smtp_step_run(smtp, try_data, STEP_WAIT_MS);
 
+    /* An attempt that a limit has stopped has no outcome. */
     session->owes_outcome = result == SLOTSHARE_OK;
     if (result == SLOTSHARE_OK) {
         session->stage = SMTP_CONTENT;
-        session->refusal[0] = '\0'; /* of other recipients */
+        session->refusal[0] = '\0'; /* any refusal so far was about other recipients */
         keep_receipts(session);
     }
     return result;
