@@ -33,7 +33,9 @@ static inline ssize_t fd_passing_send(int to, void *data, size_t size, int fd, i
     return sendmsg(to, &message, flags);
 }
 
-/** Receive data, and at most one descriptor. fd: set to that; -1: none. @return as recvmsg() */
+/** Receive data, and at most one descriptor.
+ * @param fd  gets the descriptor; -1: none came
+ * @return as recvmsg() */
 static inline ssize_t fd_passing_receive(int from, void *data, size_t size, int *fd, int flags) {
     union fd_passing_buffer room;
     struct iovec part = {data, size};

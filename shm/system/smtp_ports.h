@@ -26,7 +26,7 @@ struct ports {
     uint32_t count;
 };
 
-/** port: in host order */
+/** Return whether a port, in host order, is one of `mail_ports`. */
 static inline bool port_is_for_mail(uint16_t port) {
     for (int i = 0; i < MAIL_PORTS; i++) {
         if (port == mail_ports[i]) {

@@ -1,6 +1,15 @@
 /* SPDX-License-Identifier: MIT */
-/* Query the kernel's TCP sockets over netlink, optionally with a filter on their destination
- * ports. */
+/*
+ * List the kernel's TCP sockets by the netlink protocol of sock_diag(7).
+ *
+ * Each query opens a netlink socket and sends one request. The kernel answers with datagrams of
+ * one or more messages. Each message has a struct inet_diag_msg, followed by attributes such as
+ * struct tcp_info. The answer to a request for all sockets ends with NLMSG_DONE.
+ *
+ * A request can carry a filter, which is a small program in the kernel's bytecode (struct
+ * inet_diag_bc_op). sock_diag_query_smtp() writes one that compares the destination port with
+ * each SMTP port.
+ */
 #include "shm/system/sock_diag.h"
 
 #include <errno.h>
@@ -15,14 +24,18 @@
 #include <sys/time.h>
 #include <unistd.h>
 
-enum { REPLY_BYTES = 32768, ANSWER_S = 5 };
+enum {
+    REPLY_BYTES = 32768, /* room for one datagram of the kernel */
+    REPLY_TIMEOUT_S = 5,
+};
 
 /* The progress of a query. After FAILED, errno has the reason. */
-enum { FAILED = -1, COMPLETE, MORE_TO_COME };
+enum progress { FAILED = -1, COMPLETE, MORE_TO_COME };
 
-static int read_netlink_reply(const void *reply, size_t length,
-                              bool (*take)(const struct inet_diag_msg *found, void *arg),
-                              void *arg) {
+/* Call take() for each socket in one datagram. @return the progress of the query */
+static enum progress read_netlink_reply(const void *reply, size_t length,
+                                        bool (*take)(const struct inet_diag_msg *found, void *arg),
+                                        void *arg) {
     for (const struct nlmsghdr *head = reply; NLMSG_OK(head, length);
          head = NLMSG_NEXT(head, length)) {
         if (head->nlmsg_type == NLMSG_DONE) {
@@ -45,25 +58,30 @@ static int read_netlink_reply(const void *reply, size_t length,
     return MORE_TO_COME;
 }
 
-/* The steps of the kernel's filter for one port. Jumps are in bytes. A jump to the end of the
- * filter accepts a socket, and one beyond the end rejects it. */
+/* The instructions of the filter for one port. Each has two jumps, `yes` and `no`, which are in
+ * bytes from that instruction. A jump to the end of the filter accepts a socket, and one beyond the
+ * end rejects it. */
 struct port_test {
-    struct inet_diag_bc_op compare, port, accept;
+    struct inet_diag_bc_op compare; /* is this the destination port? */
+    struct inet_diag_bc_op port;    /* the operand of `compare`, in its field `no` */
+    struct inet_diag_bc_op accept;  /* jump to the end; the kernel always takes `no` for this one */
 };
 
-struct question {
+/* A request as it is sent. It ends after filter.rta_len bytes of the filter, which can be 0. */
+struct request {
     struct nlmsghdr head;
     struct inet_diag_req_v2 body;
     struct rtattr filter;
     struct port_test test[MAIL_PORTS + PORTS_MAX];
 };
 
-/* Send a question, with its filter if it has one. */
-static bool run_netlink_query(struct question *question, bool all,
+/* Complete a request and send it, and read the whole answer. The rest is as in
+ * sock_diag_query(). */
+static bool run_netlink_query(struct request *request, bool all,
                               bool (*take)(const struct inet_diag_msg *found, void *arg),
                               void *arg) {
-    const uint32_t size = offsetof(struct question, filter) + question->filter.rta_len;
-    const struct timeval timeout = {.tv_sec = ANSWER_S};
+    const uint32_t size = offsetof(struct request, filter) + request->filter.rta_len;
+    const struct timeval timeout = {.tv_sec = REPLY_TIMEOUT_S};
     _Alignas(struct nlmsghdr) char reply[REPLY_BYTES];
 
     const int netlink = socket(AF_NETLINK, SOCK_DGRAM | SOCK_CLOEXEC, NETLINK_SOCK_DIAG);
@@ -71,14 +89,14 @@ static bool run_netlink_query(struct question *question, bool all,
         return false;
     }
 
-    question->head = (struct nlmsghdr){.nlmsg_len = size,
-                                       .nlmsg_type = SOCK_DIAG_BY_FAMILY,
-                                       .nlmsg_flags = NLM_F_REQUEST | (all ? NLM_F_DUMP : 0)};
-    question->body.sdiag_protocol = IPPROTO_TCP;
+    request->head = (struct nlmsghdr){.nlmsg_len = size,
+                                      .nlmsg_type = SOCK_DIAG_BY_FAMILY,
+                                      .nlmsg_flags = NLM_F_REQUEST | (all ? NLM_F_DUMP : 0)};
+    request->body.sdiag_protocol = IPPROTO_TCP;
 
-    int progress = FAILED;
+    enum progress progress = FAILED;
     if (setsockopt(netlink, SOL_SOCKET, SO_RCVTIMEO, &timeout, sizeof timeout) == 0 &&
-        send(netlink, question, size, 0) == (ssize_t)size) {
+        send(netlink, request, size, 0) == (ssize_t)size) {
         progress = MORE_TO_COME;
     }
     while (progress > COMPLETE) {
@@ -98,31 +116,36 @@ static bool run_netlink_query(struct question *question, bool all,
 
 bool sock_diag_query(const struct inet_diag_req_v2 *wanted, bool all,
                      bool (*take)(const struct inet_diag_msg *found, void *arg), void *arg) {
-    return run_netlink_query(&(struct question){.body = *wanted}, all, take, arg);
+    return run_netlink_query(&(struct request){.body = *wanted}, all, take, arg);
 }
 
 bool sock_diag_query_smtp(const struct inet_diag_req_v2 *wanted, const struct ports *further,
                           bool (*take)(const struct inet_diag_msg *found, void *arg), void *arg) {
-    enum { STEP = sizeof(struct inet_diag_bc_op), TEST = sizeof(struct port_test) };
+    enum { OP_BYTES = sizeof(struct inet_diag_bc_op), TEST_BYTES = sizeof(struct port_test) };
     const size_t count = MAIL_PORTS + further->count;
-    struct question question = {
-        .body = *wanted, .filter = {(uint16_t)RTA_LENGTH(count * TEST), INET_DIAG_REQ_BYTECODE}};
+    struct request request = {.body = *wanted,
+                              .filter = {.rta_len = (uint16_t)RTA_LENGTH(count * TEST_BYTES),
+                                         .rta_type = INET_DIAG_REQ_BYTECODE}};
 
     /* If the port matches, go on to `accept`, which jumps to the end. If not, go to the next test,
      * or beyond the end after the last one. */
     for (uint32_t i = 0; i < count; i++) {
-        const uint16_t bytes_after = (uint16_t)((count - 1 - i) * TEST);
-        question.test[i] = (struct port_test){
-            .compare = {INET_DIAG_BC_D_EQ, 2 * STEP, bytes_after > 0 ? TEST : TEST + STEP},
+        const uint16_t bytes_after = (uint16_t)((count - 1 - i) * TEST_BYTES);
+        request.test[i] = (struct port_test){
+            .compare = {.code = INET_DIAG_BC_D_EQ,
+                        .yes = 2 * OP_BYTES,
+                        .no = bytes_after > 0 ? TEST_BYTES : TEST_BYTES + OP_BYTES},
             .port.no = smtp_ports_get(further, i),
-            .accept = {INET_DIAG_BC_JMP, STEP, STEP + bytes_after}};
+            .accept = {.code = INET_DIAG_BC_JMP, .yes = OP_BYTES, .no = OP_BYTES + bytes_after}};
     }
-    return run_netlink_query(&question, true, take, arg);
+    return run_netlink_query(&request, /* all = */ true, take, arg);
 }
 
 bool sock_diag_read_traffic(const struct inet_diag_msg *found, struct sock_diag_traffic *out) {
     /* `found` is the payload of a netlink message, whose attributes follow it. */
     const struct nlmsghdr *head = (const void *)((const char *)found - NLMSG_HDRLEN);
+
+    /* The size of struct tcp_info depends on the kernel, so copy only the part in use. */
     const size_t needed = offsetof(struct tcp_info, tcpi_bytes_received) + sizeof(uint64_t);
 
     size_t offset = NLMSG_LENGTH(sizeof *found);

@@ -12,9 +12,10 @@
 #include "shm/system/smtp_ports.h"
 
 /**
+ * Call take() for the TCP sockets that match.
  * @param wanted  sdiag_family, idiag_states and id, whose ports are in network order
  * @param all     all sockets that `wanted` describes; false: the one with exactly this id
- * @param take    called for each; false: end, with errno
+ * @param take    called for each socket. To make the query fail, it sets errno and returns false
  * @return false, and errno. ENOENT: there is no such socket, or the kernel's module is missing
  */
 bool sock_diag_query(const struct inet_diag_req_v2 *wanted, bool all,

@@ -1,6 +1,12 @@
 /* SPDX-License-Identifier: MIT */
-/* Parse options by a command's table, print its --help, and turn errors into messages and exit
- * statuses. */
+/*
+ * Parse a command line by a command's table of options, print its --help from the same table,
+ * and turn errors into messages and the exit statuses of <sysexits.h>.
+ *
+ * getopt_long() does the parsing, with tables that are built from the rows. Each row has the
+ * offset of a field in the caller's settings, and its kind says what type that field has. Times
+ * are typed in seconds, but stored in milliseconds, as are the bounds of their rows.
+ */
 #include "shm/util/cmdline.h"
 
 #include <errno.h>
@@ -15,9 +21,13 @@
 #include <slotshare/slotshare.h>
 
 enum {
-    OPTIONS_MAX = 24,
-    LONG_ONLY = 256,  /* getopt_long() returns this plus the row's index for a long option */
-    HELP_COLUMN = 26, /* where --help begins the description of an option */
+    OPTIONS_MAX = 24,       /* further rows of a table are not parsed */
+    LONG_OPTION_BASE = 256, /* getopt_long() returns this plus the row's index for a long option */
+    HELP_COLUMN = 26,       /* where --help begins the description of an option */
+    HELP_GAP = 2,           /* the fewest spaces between an option and its description */
+    EXAMPLE_INDENT = 2,
+    MS_PER_S = 1000,
+    FOREVER_MS = -1, /* what is stored for "forever" */
 };
 
 /* ---- parsing ---- */
@@ -28,25 +38,27 @@ static void print_valid_range(FILE *out, const struct option_row *row) {
         return;
     }
 
-    fprintf(out, "seconds from %.10g to %.10g", (double)(row->low < 0 ? 0 : row->low) / 1000,
-            (double)row->high / 1000);
+    fprintf(out, "seconds from %.10g to %.10g", (double)(row->low < 0 ? 0 : row->low) / MS_PER_S,
+            (double)row->high / MS_PER_S);
     if (row->kind == OPTION_FOREVER) {
         fputs(", or 'forever'", out);
     }
 }
 
+/* Parse the value of a number or a time, and check it against the row's range. A time is never
+ * negative, unless it is "forever". */
 static bool parse_value(const struct option_row *row, const char *text, int64_t *out) {
     const bool is_number = row->kind == OPTION_NUMBER;
     const double low = is_number || row->low > 0 ? (double)row->low : 0;
     char *end = NULL;
 
     if (row->kind == OPTION_FOREVER && strcmp(text, "forever") == 0) {
-        *out = -1;
+        *out = FOREVER_MS;
         return true;
     }
 
     /* Seconds are stored as milliseconds. The test of the range also refuses NaN. */
-    const double value = strtod(text, &end) * (is_number ? 1 : 1000);
+    const double value = strtod(text, &end) * (is_number ? 1 : MS_PER_S);
     if (end == text || *end != '\0') {
         return false;
     }
@@ -58,19 +70,21 @@ static bool parse_value(const struct option_row *row, const char *text, int64_t 
     return !is_number || (double)*out == value; /* a number must be whole */
 }
 
+/* Store the value of an option in its field of `settings`. @return false: it is invalid, and a
+ * message was printed */
 static bool store_option_value(const char *program, const struct option_row *row, const char *text,
                                void *settings) {
-    void *place = (char *)settings + row->offset;
+    void *field = (char *)settings + row->offset;
 
     if (row->kind == OPTION_FLAG) {
-        *(bool *)place = true;
+        *(bool *)field = true;
     } else if (row->kind == OPTION_TEXT && row->high > 0 && strlen(text) > (size_t)row->high) {
         fprintf(stderr, "%s: --%s: write at most %" PRId64 " bytes\n", program, row->name,
                 row->high);
         return false;
     } else if (row->kind == OPTION_TEXT) {
-        *(const char **)place = text;
-    } else if (!parse_value(row, text, place)) {
+        *(const char **)field = text;
+    } else if (!parse_value(row, text, field)) {
         fprintf(stderr, "%s: --%s: '%s' is not ", program, row->name, text);
         print_valid_range(stderr, row);
         fputc('\n', stderr);
@@ -82,35 +96,37 @@ static bool store_option_value(const char *program, const struct option_row *row
 /* Options as getopt_long() needs them, made from the table. */
 struct getopt_tables {
     struct option longs[OPTIONS_MAX + 1];
-    char shorts[2 * OPTIONS_MAX + 3];
+    char shorts[sizeof "+:" + (size_t)2 * OPTIONS_MAX]; /* such as "+:hn:" */
 };
 
 static void build_getopt_tables(const struct command *self, struct getopt_tables *out) {
     char *next = out->shorts;
-    const struct option_row *row = self->options;
+    const struct option_row *rows = self->options;
 
     memset(out, 0, sizeof *out);
     if (self->stop) {
-        *next++ = '+';
+        *next++ = '+'; /* stop at the first operand */
     }
-    *next++ = ':';
+    *next++ = ':'; /* return ':' for a missing value, and '?' only for other errors */
 
-    for (int i = 0; i < OPTIONS_MAX && row[i].name != NULL; i++) {
-        const bool takes_value = row[i].argument != NULL;
+    for (int i = 0; i < OPTIONS_MAX && rows[i].name != NULL; i++) {
+        const bool takes_value = rows[i].argument != NULL;
         const int has_arg = takes_value ? required_argument : no_argument;
-        out->longs[i] = (struct option){row[i].name, has_arg, NULL, LONG_ONLY + i};
-        if (row[i].letter != 0) {
-            *next++ = (char)row[i].letter;
+        out->longs[i] =
+            (struct option){.name = rows[i].name, .has_arg = has_arg, .val = LONG_OPTION_BASE + i};
+        if (rows[i].letter != 0) {
+            *next++ = (char)rows[i].letter;
         }
-        if (row[i].letter != 0 && takes_value) {
+        if (rows[i].letter != 0 && takes_value) {
             *next++ = ':';
         }
     }
 }
 
+/* Return the row for a result of getopt_long(); NULL: the result is an error. */
 static const struct option_row *find_option_row(const struct option_row *options, int code) {
     for (int i = 0; options[i].name != NULL; i++) {
-        if (code == options[i].letter || code == LONG_ONLY + i) {
+        if (code == options[i].letter || code == LONG_OPTION_BASE + i) {
             return &options[i];
         }
     }
@@ -127,21 +143,27 @@ static int print_option_error(const char *program, int code, const char *word) {
     return EX_USAGE;
 }
 
-int command_parse(const struct command *self, int argc, char **argv, void *settings, int *first) {
+int command_parse(const struct command *self, int argc, char **argv, void *settings,
+                  int *first_operand) {
     struct getopt_tables tables;
-    int code;
 
     build_getopt_tables(self, &tables);
     opterr = 0;
     optind = 0; /* GNU: reset getopt_long(), because each command has its own command line */
-    while ((code = getopt_long(argc, argv, tables.shorts, tables.longs, NULL)) != -1) {
+    for (;;) {
+        const int code = getopt_long(argc, argv, tables.shorts, tables.longs, NULL);
+        if (code == -1) {
+            break;
+        }
+
         const struct option_row *row = find_option_row(self->options, code);
 
         if (row == NULL) {
-            /* Name an unknown letter alone, because its word can have several. */
+            /* Name an unknown letter alone, because a word such as -abc has several. Otherwise name
+             * the word that getopt_long() has just passed. */
             char letter[3] = {'-', (char)optopt, '\0'};
-            const bool is_letter =
-                optopt > 0 && optopt < LONG_ONLY && find_option_row(self->options, optopt) == NULL;
+            const bool is_letter = optopt > 0 && optopt < LONG_OPTION_BASE &&
+                                   find_option_row(self->options, optopt) == NULL;
             if (is_letter && code == '?') {
                 return print_option_error(self->program, code, letter);
             }
@@ -155,23 +177,23 @@ int command_parse(const struct command *self, int argc, char **argv, void *setti
         }
     }
 
-    if (first != NULL) {
-        *first = optind;
+    if (first_operand != NULL) {
+        *first_operand = optind;
     } else if (optind < argc) {
         fprintf(stderr, "%s: takes no operand: '%s'; see '%s --help'\n", self->program,
                 argv[optind], self->program);
         return EX_USAGE;
     }
-    return -1;
+    return COMMAND_PROCEED;
 }
 
 int command_parse_or_exit(const struct command *self, int argc, char **argv, void *settings) {
-    int first = 0;
-    const int status = command_parse(self, argc, argv, settings, &first);
+    int first_operand = 0;
+    const int status = command_parse(self, argc, argv, settings, &first_operand);
     if (status >= 0) {
         exit(status);
     }
-    return first;
+    return first_operand;
 }
 
 /* ---- --help ---- */
@@ -200,7 +222,7 @@ static void print_options(const struct option_row *row) {
             width += printf(" %s", row->argument);
         }
 
-        if (width > HELP_COLUMN - 2) {
+        if (width > HELP_COLUMN - HELP_GAP) {
             printf("\n%*s", HELP_COLUMN, "");
         } else {
             printf("%*s", HELP_COLUMN - width, "");
@@ -212,11 +234,13 @@ static void print_options(const struct option_row *row) {
 int command_help(const struct command *self) {
     printf("Usage: %s ", self->program);
     print_indented(self->synopsis, sizeof "Usage: " - 1);
+
+    /* The summary begins with a lower-case letter. Print it as a sentence. */
     printf("\n%c%s.\n", self->summary[0] - 'a' + 'A', self->summary + 1);
 
     if (self->examples != NULL) {
         fputs("\nFor example,\n  ", stdout);
-        print_indented(self->examples, 2);
+        print_indented(self->examples, EXAMPLE_INDENT);
     }
     if (self->details != NULL) {
         printf("\n%s\n", self->details);
@@ -237,7 +261,7 @@ int command_print_usage_error(const struct command *self, const char *message) {
     return EX_USAGE;
 }
 
-/* @return the exit status for an error of libslotshare; EX_TEMPFAIL: a limit or a table is full. */
+/* Return the exit status for a result of libslotshare. EX_TEMPFAIL: a limit or a table is full. */
 static int exit_status_for_result(int result) {
     switch (result) {
     case SLOTSHARE_OK:
@@ -260,15 +284,15 @@ static int exit_status_for_result(int result) {
 }
 
 int command_print_library_error(const char *program, int result, const char *what) {
-    int saved = errno;
+    int saved_errno = errno;
 
     if (result == SLOTSHARE_ECONFIG && what[0] != '\0') {
         /* The text already has one "file:line: message" per line, as editors expect. */
         fprintf(stderr, "%s\n", what);
     } else if (what[0] != '\0') {
         fprintf(stderr, "%s: %s\n", program, what);
-    } else if (result == SLOTSHARE_ESYSTEM && saved != 0) {
-        fprintf(stderr, "%s: %s: %s\n", program, slotshare_strerror(result), strerror(saved));
+    } else if (result == SLOTSHARE_ESYSTEM && saved_errno != 0) {
+        fprintf(stderr, "%s: %s: %s\n", program, slotshare_strerror(result), strerror(saved_errno));
     } else {
         fprintf(stderr, "%s: %s\n", program, slotshare_strerror(result));
     }

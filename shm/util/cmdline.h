@@ -26,9 +26,9 @@ struct option_row {
     const char *name;     /**< its long form, without the dashes */
     const char *argument; /**< as --help names it; NULL: takes none */
     size_t offset;
-    int64_t low, high; /**< range of the value as stored; of a text: high is its longest length, 0:
-                          any */
-    const char *help;  /**< its description, which may have several lines */
+    /** The range of the stored value. For a text, `high` limits its length, unless 0. */
+    int64_t low, high;
+    const char *help; /**< its description, which may have several lines */
 };
 
 /** The end of every table: --help, and a row without a name. */
@@ -68,13 +68,17 @@ struct command {
     int (*run)(const struct command *self, int argc, char **argv);
 };
 
+/** The result of command_parse() that is no exit status. */
+enum { COMMAND_PROCEED = -1 };
+
 /**
  * Parse argv[1..] into settings. Handles --help and errors.
  *
- * @param first  gets the index of the first operand (argc: none); NULL: the command takes none
- * @return -1: continue; otherwise the exit status, EX_OK or EX_USAGE
+ * @param first_operand  gets its index (argc: there is none); NULL: the command takes none
+ * @return COMMAND_PROCEED; otherwise the exit status, EX_OK or EX_USAGE
  */
-int command_parse(const struct command *self, int argc, char **argv, void *settings, int *first);
+int command_parse(const struct command *self, int argc, char **argv, void *settings,
+                  int *first_operand);
 
 /** As command_parse(), but exit after --help and after an error.
  * @return the index of the first operand; argc: none */

@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* Build the paths of files beside a segment and of configuration files, and read files in /proc
- * (text.h). */
+/*
+ * Small helpers for paths, which text.h declares: make the path of a configuration file
+ * absolute, name a file beside a segment, and read what /proc shows about a process.
+ */
 #include <fcntl.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -10,21 +12,22 @@
 #include "shm/util/text.h"
 
 const char *text_full_path(const char *path) {
-    static char text[PATH_MAX];
-    if (path == NULL || path[0] == '/' || getcwd(text, sizeof text) == NULL) {
+    static char absolute[PATH_MAX];
+    if (path == NULL || path[0] == '/' || getcwd(absolute, sizeof absolute) == NULL) {
         return path;
     }
 
-    const size_t used = strlen(text);
-    const int length = snprintf(text + used, sizeof text - used, "/%s", path);
-    const bool fits = length > 0 && (size_t)length < sizeof text - used;
-    return fits ? text : path;
+    const size_t used = strlen(absolute);
+    const int length = snprintf(absolute + used, sizeof absolute - used, "/%s", path);
+    const bool fits = length > 0 && (size_t)length < sizeof absolute - used;
+    return fits ? absolute : path;
 }
 
 bool read_proc_pid_file(pid_t pid, const char *name, char *out, size_t size) {
     char path[64];
     (void)snprintf(path, sizeof path, "/proc/%d/%s", (int)pid, name);
 
+    /* If open() fails, so does read(). */
     const int fd = open(path, O_RDONLY | O_CLOEXEC);
     const ssize_t length = read(fd, out, size - 1);
     (void)close(fd);
@@ -34,17 +37,18 @@ bool read_proc_pid_file(pid_t pid, const char *name, char *out, size_t size) {
 }
 
 uint32_t read_socket_inode_link(int directory, const char *path) {
-    static const char start[] = "socket:[";
+    static const char prefix[] = "socket:["; /* a link reads "socket:[12345]" */
     char link[64] = "";
 
     if (readlinkat(directory, path, link, sizeof link - 1) <= 0 ||
-        strncmp(link, start, strlen(start)) != 0) {
+        strncmp(link, prefix, strlen(prefix)) != 0) {
         return 0;
     }
-    return (uint32_t)strtoul(link + strlen(start), NULL, 10);
+    return (uint32_t)strtoul(link + strlen(prefix), NULL, 10);
 }
 
 void path_beside_segment(const char *segment, const char *ending, char out[PATH_MAX]) {
+    /* Replace the ending: DIR/NAME.seg becomes DIR/NAME.ENDING. */
     const char *dot = strrchr(segment, '.');
     const int stem_length = dot != NULL ? (int)(dot - segment) : 0;
 

@@ -14,8 +14,8 @@ struct periodic_task {
 };
 
 /** Start the thread. The first call of the task is at once.
- * @param repeat    must exist from then on
+ * @param periodic  is filled in, and must last as long as the process
  * @param pause_ms  shortest pause between two calls
  * @return false: no thread */
-bool periodic_start(struct periodic_task *repeat, void (*task)(void *arg), void *arg,
+bool periodic_start(struct periodic_task *periodic, void (*task)(void *arg), void *arg,
                     int64_t pause_ms);

@@ -1,5 +1,12 @@
 /* SPDX-License-Identifier: MIT */
-/* Open, lock and write a holder's report, in a directory to which other users can write. */
+/*
+ * Open, lock and write the report of a *holder*, a service that holds slots for a mail server.
+ *
+ * The file lies in the segment's directory, to which other users can write. One of them could
+ * put a symbolic link, a hard link or a FIFO at its path. So the path is opened without
+ * following links and without blocking, and whatever is not this user's own regular file is
+ * removed and created again.
+ */
 #include "shm/util/report_file.h"
 
 #include <errno.h>
@@ -7,6 +14,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+/* Close a descriptor, but keep errno. @return -1 */
 static int close_after_error(int fd) {
     const int error = errno;
     (void)close(fd);
@@ -39,7 +47,7 @@ int open_or_recreate_owned_file(const char *path, mode_t mode) {
 
 int report_open(const char *path, enum report_lock kind) {
     const int command = kind == REPORT_LOCK_OF_FILE ? F_OFD_SETLK : F_SETLK;
-    const struct flock lock = {.l_type = F_WRLCK};
+    const struct flock lock = {.l_type = F_WRLCK}; /* of the whole file */
 
     const int fd = open_or_recreate_owned_file(path, S_IRUSR | S_IWUSR | S_IRGRP | S_IROTH);
     if (fd >= 0 && fcntl(fd, command, &lock) != 0) {
@@ -48,6 +56,6 @@ int report_open(const char *path, enum report_lock kind) {
     return fd;
 }
 
-bool report_write(int report, const char *text, size_t size) {
-    return pwrite(report, text, size, 0) == (ssize_t)size && ftruncate(report, (off_t)size) == 0;
+bool report_write(int fd, const char *text, size_t size) {
+    return pwrite(fd, text, size, 0) == (ssize_t)size && ftruncate(fd, (off_t)size) == 0;
 }

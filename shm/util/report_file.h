@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * A holder of slots tells `slotshare status` what only it knows in a *report*: a text file beside
- * the segment. The holder locks the file while it runs, so a reader can tell a current report from
- * that of a holder that has ended.
+ * A holder of slots passes what only it knows to `slotshare status` in a *report*: a text file
+ * beside the segment. The holder locks the file while it runs, so a reader can tell a current
+ * report from that of a holder that has ended.
  */
 #include <stdbool.h>
 #include <stddef.h>
@@ -22,5 +22,5 @@ enum report_lock {
 /** Open a report, and lock it. @return -1, and errno */
 int report_open(const char *path, enum report_lock kind);
 
-/** Replace its text. @return false, and errno */
-bool report_write(int report, const char *text, size_t size);
+/** Replace the text of an open report. @return false, and errno */
+bool report_write(int fd, const char *text, size_t size);

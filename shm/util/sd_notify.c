@@ -1,5 +1,9 @@
 /* SPDX-License-Identifier: MIT */
-/* Send a datagram to the service manager's socket, as sd_notify(3) does. */
+/*
+ * Send a state such as "READY=1" to the service manager, as sd_notify(3) does, but without
+ * libsystemd. Each state is one datagram to the Unix socket that NOTIFY_SOCKET names: a path, or
+ * an abstract name after an '@'. Errors are ignored.
+ */
 #include "shm/util/sd_notify.h"
 
 #include <stddef.h>
@@ -11,6 +15,9 @@
 
 #include "shm/system/fd_passing.h"
 
+/* Send one datagram.
+ * @param fd     a descriptor to pass with it; -1: none
+ * @param flags  for sendmsg() */
 static void send_to_service_manager(const char *state, int fd, int flags) {
     const char *path = getenv("NOTIFY_SOCKET");
     struct sockaddr_un address = {.sun_family = AF_UNIX};
@@ -28,7 +35,7 @@ static void send_to_service_manager(const char *state, int fd, int flags) {
     }
 
     union fd_passing_buffer rights;
-    struct iovec part = {(void *)state, strlen(state)};
+    struct iovec part = {.iov_base = (void *)state, .iov_len = strlen(state)};
     struct msghdr message = {.msg_name = &address,
                              .msg_namelen =
                                  (socklen_t)(offsetof(struct sockaddr_un, sun_path) + strlen(path)),
@@ -44,9 +51,9 @@ static void send_to_service_manager(const char *state, int fd, int flags) {
 }
 
 void notify_systemd(const char *state) {
-    send_to_service_manager(state, -1, MSG_DONTWAIT);
+    send_to_service_manager(state, /* fd = */ -1, MSG_DONTWAIT);
 }
 
 void notify_systemd_blocking(const char *state, int fd) {
-    send_to_service_manager(state, fd, 0);
+    send_to_service_manager(state, fd, /* flags = */ 0);
 }

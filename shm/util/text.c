@@ -1,5 +1,16 @@
 /* SPDX-License-Identifier: MIT */
-/* Format text for terminals, shells and JSON, and write times and durations. */
+/*
+ * Format text for terminals, shells and JSON, and write times and durations.
+ *
+ * Names come from other processes and from receivers, so they can have any bytes. Each kind of
+ * output has its own way to make them harmless:
+ *
+ *   terminal  a character that is not printable in the locale becomes '?'
+ *   JSON      a byte that is not part of valid UTF-8 becomes the four characters \xFC, for example
+ *   shell     a word is put in '...', or in $'...' with octal escapes if it is not printable
+ *
+ * A *width* is a number of columns on a terminal, and a *length* a number of bytes.
+ */
 #include "shm/util/text.h"
 
 #include <inttypes.h>
@@ -37,7 +48,7 @@ static size_t decode_next_character(const char *in, mbstate_t *state, int *colum
     size_t length = mbrtowc(&wide, in, strlen(in), state);
 
     *columns = 0;
-    if (length == 0 || length > MB_LEN_MAX) {
+    if (length == 0 || length > MB_LEN_MAX) { /* the errors are (size_t)-1 and (size_t)-2 */
         memset(state, 0, sizeof *state);
         return 1;
     }
@@ -60,16 +71,18 @@ int text_width(const char *in) {
     return total;
 }
 
-int text_truncate_to_width(char *out, size_t size, const char *in, int columns, const char *more) {
+int text_truncate_to_width(char *out, size_t size, const char *in, int max_columns,
+                           const char *ellipsis) {
     mbstate_t state = {0};
-    const bool is_cut = more != NULL && text_width(in) > columns;
-    const char *ending = is_cut ? more : "";
-    int used = is_cut ? 1 : 0;
+    const bool is_cut = ellipsis != NULL && text_width(in) > max_columns;
+    const char *ending = is_cut ? ellipsis : "";
+    int used_columns = is_cut ? 1 : 0; /* the ellipsis takes one */
     size_t written = 0;
 
-    if (size <= strlen(ending) || columns <= 0) {
+    /* If not even the ellipsis fits, write an empty text. */
+    if (size <= strlen(ending) || max_columns <= 0) {
         ending = "";
-        columns = 0;
+        max_columns = 0;
     }
 
     while (*in != '\0') {
@@ -79,22 +92,23 @@ int text_truncate_to_width(char *out, size_t size, const char *in, int columns, 
         /* An unprintable character becomes '?'. */
         const size_t bytes = width > 0 ? length : 1;
         const int shown_width = width > 0 ? width : 1;
-        if (used + shown_width > columns || written + bytes + strlen(ending) >= size) {
+        if (used_columns + shown_width > max_columns || written + bytes + strlen(ending) >= size) {
             break;
         }
 
+        /* `out` can be `in`: see text_make_printable(). */
         memmove(out + written, width > 0 ? in : "?", bytes);
         written += bytes;
-        used += shown_width;
+        used_columns += shown_width;
         in += length;
     }
 
     (void)snprintf(out + written, size - written, "%s", ending);
-    return columns > 0 ? used : 0;
+    return max_columns > 0 ? used_columns : 0;
 }
 
 char *text_make_printable(char *text) {
-    (void)text_truncate_to_width(text, strlen(text) + 1, text, INT_MAX, NULL);
+    (void)text_truncate_to_width(text, strlen(text) + 1, text, INT_MAX, /* ellipsis = */ NULL);
     return text;
 }
 
@@ -118,6 +132,7 @@ size_t text_wrap_position(const char *text, int columns) {
         return strlen(text);
     }
 
+    /* Skip the first byte, so that the line is never empty. */
     const char *space = memrchr(text + 1, ' ', max_length);
     if (space != NULL) {
         return (size_t)(space - text);
@@ -125,14 +140,14 @@ size_t text_wrap_position(const char *text, int columns) {
     return 1 + strcspn(text + 1, " "); /* a word that is too long stays whole */
 }
 
-void text_wrap(FILE *out, const char *text, int columns, int first, int rest) {
-    int indent = first;
+void text_wrap(FILE *out, const char *text, int columns, int first_indent, int later_indent) {
+    int indent = first_indent;
 
     while (*text != '\0') {
         const size_t length = text_wrap_position(text, columns - indent);
         fprintf(out, "%*s%.*s\n", indent, "", (int)length, text);
         text += length + strspn(text + length, " ");
-        indent = rest;
+        indent = later_indent;
     }
 }
 
@@ -154,22 +169,22 @@ struct short_text text_hex(uint64_t number) {
 
 struct short_text text_duration_ms(int64_t ms) {
     struct short_text out;
-    const int64_t s = ms > 0 ? ms / 1000 : 0;
+    const int64_t seconds = ms > 0 ? ms / 1000 : 0;
 
-    if (s < 10) {
+    if (seconds < 10) {
         const int64_t tenths = ms > 0 ? ms % 1000 / 100 : 0;
-        snprintf(out.text, sizeof out.text, "%" PRId64 ".%" PRId64 "s", s, tenths);
-    } else if (s < MINUTE_S) {
-        snprintf(out.text, sizeof out.text, "%" PRId64 "s", s);
-    } else if (s < HOUR_S) {
-        snprintf(out.text, sizeof out.text, "%" PRId64 "m %" PRId64 "s", s / MINUTE_S,
-                 s % MINUTE_S);
-    } else if (s < DAY_S) {
-        snprintf(out.text, sizeof out.text, "%" PRId64 "h %" PRId64 "m", s / HOUR_S,
-                 s % HOUR_S / MINUTE_S);
+        snprintf(out.text, sizeof out.text, "%" PRId64 ".%" PRId64 "s", seconds, tenths);
+    } else if (seconds < MINUTE_S) {
+        snprintf(out.text, sizeof out.text, "%" PRId64 "s", seconds);
+    } else if (seconds < HOUR_S) {
+        snprintf(out.text, sizeof out.text, "%" PRId64 "m %" PRId64 "s", seconds / MINUTE_S,
+                 seconds % MINUTE_S);
+    } else if (seconds < DAY_S) {
+        snprintf(out.text, sizeof out.text, "%" PRId64 "h %" PRId64 "m", seconds / HOUR_S,
+                 seconds % HOUR_S / MINUTE_S);
     } else {
-        snprintf(out.text, sizeof out.text, "%" PRId64 "d %" PRId64 "h", s / DAY_S,
-                 s % DAY_S / HOUR_S);
+        snprintf(out.text, sizeof out.text, "%" PRId64 "d %" PRId64 "h", seconds / DAY_S,
+                 seconds % DAY_S / HOUR_S);
     }
     return out;
 }
@@ -191,10 +206,10 @@ struct short_text text_duration_seconds(int64_t seconds) {
     return out;
 }
 
-static struct short_text format_time(const struct tm *time, const char *format) {
+static struct short_text format_time(const struct tm *broken_down, const char *format) {
     struct short_text out = {"?"};
-    if (time != NULL) {
-        (void)strftime(out.text, sizeof out.text, format, time);
+    if (broken_down != NULL) {
+        (void)strftime(out.text, sizeof out.text, format, broken_down);
     }
     return out;
 }
@@ -255,6 +270,7 @@ struct short_text text_time_from_now(int64_t ms) {
 
 /* ---- UTF-8 and JSON ---- */
 
+/* Return the length that a UTF-8 character with this first byte has, if it is valid. */
 static size_t length_by_first_byte(unsigned char first) {
     if (first < 0x80) {
         return 1;
@@ -300,8 +316,9 @@ void text_escape(char *out, size_t size, const char *in) {
             written += length;
             in += length;
         } else {
-            written +=
-                (size_t)snprintf(out + written, size - written, "\\x%02X", (unsigned char)*in++);
+            const unsigned char byte = (unsigned char)*in;
+            written += (size_t)snprintf(out + written, size - written, "\\x%02X", byte);
+            in++;
         }
     }
     out[written] = '\0';

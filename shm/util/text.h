@@ -18,12 +18,13 @@ int text_format_error(char *out, size_t size, const char *format, ...)
     __attribute__((format(printf, 3, 4)));
 
 /**
- * Copy the part of `in` that fits into `columns` of a terminal and `size` bytes.
+ * Copy the part of `in` that fits into `max_columns` of a terminal and `size` bytes.
  *
- * @param more  one column to put at the end of a shortened text; NULL: nothing
+ * @param ellipsis  one column to put at the end of a shortened text; NULL: nothing
  * @return columns used
  */
-int text_truncate_to_width(char *out, size_t size, const char *in, int columns, const char *more);
+int text_truncate_to_width(char *out, size_t size, const char *in, int max_columns,
+                           const char *ellipsis);
 
 /** Replace the characters that are not printable. @return text */
 char *text_make_printable(char *text);
@@ -37,8 +38,8 @@ int terminal_width(FILE *out);
 /** Return how many bytes of a text go on a line of `columns`, which ends at a space if it can. */
 size_t text_wrap_position(const char *text, int columns);
 
-/** Print a printable text in lines of `columns`. first, rest: the indents of these lines */
-void text_wrap(FILE *out, const char *text, int columns, int first, int rest);
+/** Print a printable text in lines of `columns`. The indents are part of that width. */
+void text_wrap(FILE *out, const char *text, int columns, int first_indent, int later_indent);
 
 /** A short text to print, as in printf("%s", text_duration_ms(1000).text). */
 struct short_text {
@@ -59,17 +60,6 @@ struct short_text text_duration_ms(int64_t ms);
  * "2027-01-31T23:59:59Z". "?": it has no year */
 struct short_text text_local_time(int64_t seconds, const char *format);
 struct short_text text_utc_time(int64_t seconds);
-
-/** Read the beginning of a file in /proc/PID. @return false: the process has ended */
-bool read_proc_pid_file(pid_t pid, const char *name, char *out, size_t size);
-
-/** Read a link in /proc/PID/fd, as readlinkat() does. @return the inode; 0: it is no socket */
-uint32_t read_socket_inode_link(int directory, const char *path);
-
-/** Write the path of a file next to a segment.
- * @param segment  path of the segment, or of its admin socket
- * @param ending   such as "gate", for NAME.gate */
-void path_beside_segment(const char *segment, const char *ending, char out[PATH_MAX]);
 
 /** Write whole seconds as people say them: "40s", "32m", "5h 2m", "1d". Below 0: as 0 */
 struct short_text text_duration_seconds(int64_t seconds);
@@ -100,6 +90,19 @@ json_t *text_to_json_string(const char *in);
 /** As text_to_json_string(), but return NULL for "", so that json_pack("s:o*") omits the field. */
 json_t *text_json_if_nonempty(const char *in);
 
+/* ---- paths and /proc (paths.c) ---- */
+
+/** Read the beginning of a file in /proc/PID. @return false: the process has ended */
+bool read_proc_pid_file(pid_t pid, const char *name, char *out, size_t size);
+
+/** Read a link in /proc/PID/fd, as readlinkat() does. @return the inode; 0: it is no socket */
+uint32_t read_socket_inode_link(int directory, const char *path);
+
+/** Write the path of a file next to a segment.
+ * @param segment  path of the segment, or of its admin socket
+ * @param ending   such as "gate", for NAME.gate */
+void path_beside_segment(const char *segment, const char *ending, char out[PATH_MAX]);
+
 /** Return the absolute path of a configuration file, as the segment stores it. It is valid until
- * the next call. NULL: there is none */
+ * the next call, so this function is not thread-safe. NULL: `path` is NULL */
 const char *text_full_path(const char *path);
