@@ -157,7 +157,7 @@ int64_t slotshare_private_clock_jump(slotshare *handle, int64_t *lasts_s) {
 }
 
 /* Remove the overrides that have ended. */
-static void drop_expired_overrides(struct conf_changes *changes) {
+static void reload_drop_expired_overrides(struct conf_changes *changes) {
     const uint64_t now = clock_boot();
     uint32_t kept = 0;
 
@@ -183,7 +183,7 @@ static int edit_active_config(struct change *change) {
         return errno == ENOMEM ? SLOTSHARE_ESYSTEM : SLOTSHARE_EDAMAGED;
     }
 
-    drop_expired_overrides(&change->conf->changes);
+    reload_drop_expired_overrides(&change->conf->changes);
     conf_changes_set_time(&change->conf->changes,
                           wall_time(host_clock_offset(segment), clock_boot()));
 
@@ -653,7 +653,7 @@ int slotshare_changes(slotshare *handle, char *out, size_t size) {
     }
 
     if (!segment_is_clustered(&handle->segment)) {
-        drop_expired_overrides(&changes);
+        reload_drop_expired_overrides(&changes);
     }
 
     char *text = NULL;

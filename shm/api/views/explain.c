@@ -327,10 +327,10 @@ static void describe_used_share(const struct slotshare_limit *limit,
 }
 
 /* Explain why this limit admits or refuses a connection. */
-static void format_decision_reason(const struct segment *segment,
-                                   const struct slotshare_limit *limit,
-                                   const struct limit_facts *facts,
-                                   struct slotshare_explanation *out) {
+static void explain_format_reason(const struct segment *segment,
+                                  const struct slotshare_limit *limit,
+                                  const struct limit_facts *facts,
+                                  struct slotshare_explanation *out) {
     const bool is_shared = out->clustered && !facts->of_node;
     const bool has_room = facts->has_room;
     char *text = out->reason;
@@ -426,7 +426,7 @@ static int add_limit_to_explanation(struct question *question, const struct rule
 static void finish_explanation(const struct readonly_view *view, const struct limit_facts *facts,
                                struct slotshare_explanation *out) {
     out->another_host = out->another_host && !out->would_admit;
-    format_decision_reason(&view->segment, &out->counter[out->decisive], facts, out);
+    explain_format_reason(&view->segment, &out->counter[out->decisive], facts, out);
 
     /* A full table is the reason only if the limit itself has room. */
     if (facts->full_table == NULL || !facts->has_room) {
