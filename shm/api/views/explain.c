@@ -6,8 +6,8 @@
  * An explanation is built in three steps:
  *
  *   1. explain_limit() fills in a struct slotshare_limit for each limit, and collects the further
- *      facts that its reason needs in a struct limit_facts.
- *   2. add_limit_to_explanation() keeps the *decisive* limit: which best explains the answer.
+ *      facts that its reason needs in a struct decision_facts.
+ *   2. add_limit_to_explanation() keeps the *decisive* limit, which best explains the answer.
  *   3. finish_explanation() puts the reason for the decision of that limit into words.
  *
  * Nothing is acquired, so a read-only handle is enough, and the answer can be out of date at
@@ -93,7 +93,7 @@ static const char *find_full_table(const struct segment *segment, bool has_count
 /* ---- one limit ---- */
 
 /* The facts from which the reason for a limit's decision is written. */
-struct limit_facts {
+struct decision_facts {
     bool has_room;           /* its cap leaves a free slot, whether it is enforced or not */
     bool of_node;            /* the limit applies to this node alone */
     const char *full_table;  /* from find_full_table() */
@@ -105,11 +105,11 @@ struct limit_facts {
 /* A connection or a counter that is being explained. */
 struct question {
     struct readonly_view view;
-    uint64_t rules_generation;   /* of the rule set in which the present matches were found */
-    uint32_t recipients;         /* of the message */
-    const char *binding;         /* "": none */
-    bool yields;                 /* the next slot of some limit is for a binding with priority */
-    struct limit_facts decisive; /* of the decisive limit so far */
+    uint64_t rules_generation;      /* of the rule set in which the present matches were found */
+    uint32_t recipients;            /* of the message */
+    const char *binding;            /* "": none */
+    bool yields;                    /* the next slot of some limit is for a binding with priority */
+    struct decision_facts decisive; /* of the decisive limit so far */
 };
 
 /* Return whether the next slot of this counter is reserved for another binding, which has
@@ -142,7 +142,7 @@ static uint64_t delay_behind_large_message_ms(const struct segment *segment, uin
 
 /* Describe a limit, its counter, and whether it has a free slot. */
 static int explain_limit(struct question *question, const struct ruleset_match *match,
-                         struct slotshare_limit *out, struct limit_facts *facts) {
+                         struct slotshare_limit *out, struct decision_facts *facts) {
     const struct readonly_view *view = &question->view;
     const uint32_t recipients = question->recipients;
     const struct segment *segment = &view->segment;
@@ -249,7 +249,7 @@ static bool counter_is_for_one_mx_host(const struct ruleset_match *match) {
 
 /* Explain why a rate limit admits or refuses a connection. */
 static void describe_rate_limit(const struct segment *segment, const struct slotshare_limit *limit,
-                                const struct limit_facts *facts, char *text, size_t size) {
+                                const struct decision_facts *facts, char *text, size_t size) {
     const int events = (int)facts->events;
     const bool has_room = facts->has_room;
     char subject[48];      /* such as "one more" */
@@ -329,7 +329,7 @@ static void describe_used_share(const struct slotshare_limit *limit,
 /* Explain why this limit admits or refuses a connection. */
 static void explain_format_reason(const struct segment *segment,
                                   const struct slotshare_limit *limit,
-                                  const struct limit_facts *facts,
+                                  const struct decision_facts *facts,
                                   struct slotshare_explanation *out) {
     const bool is_shared = out->clustered && !facts->of_node;
     const bool has_room = facts->has_room;
@@ -386,9 +386,10 @@ static void begin_explanation(const struct readonly_view *view, struct slotshare
 /* Return whether a limit explains the answer better than the decisive one so far. Prefer a limit
  * that is too small for the message, then one that refuses, then one that would refuse if it
  * were enforced. */
-static bool is_more_decisive(const struct slotshare_limit *limit, const struct limit_facts *facts,
+static bool is_more_decisive(const struct slotshare_limit *limit,
+                             const struct decision_facts *facts,
                              const struct slotshare_explanation *so_far,
-                             const struct limit_facts *decisive_facts) {
+                             const struct decision_facts *decisive_facts) {
     if (facts->too_small && !decisive_facts->too_small) {
         return true;
     }
@@ -400,9 +401,9 @@ static bool is_more_decisive(const struct slotshare_limit *limit, const struct l
 
 static int add_limit_to_explanation(struct question *question, const struct ruleset_match *match,
                                     struct slotshare_explanation *out) {
-    struct limit_facts *decisive_facts = &question->decisive;
+    struct decision_facts *decisive_facts = &question->decisive;
     struct slotshare_limit *limit = &out->counter[out->count];
-    struct limit_facts facts;
+    struct decision_facts facts;
     const int result = explain_limit(question, match, limit, &facts);
     if (result != SLOTSHARE_OK) {
         return result;
@@ -423,7 +424,7 @@ static int add_limit_to_explanation(struct question *question, const struct rule
 }
 
 /* Write the reason, after all limits were added. @param facts  of the decisive limit */
-static void finish_explanation(const struct readonly_view *view, const struct limit_facts *facts,
+static void finish_explanation(const struct readonly_view *view, const struct decision_facts *facts,
                                struct slotshare_explanation *out) {
     out->another_host = out->another_host && !out->would_admit;
     explain_format_reason(&view->segment, &out->counter[out->decisive], facts, out);
