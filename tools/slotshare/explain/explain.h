@@ -1,8 +1,20 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * The facts that slotshare explain collects about a connection (struct findings), and the functions
- * that print them as a summary, as text or as JSON.
+ * The facts that slotshare explain collects about a connection or a counter (struct findings), and
+ * the functions that print them as a summary, as text or as JSON.
+ *
+ * The *answer* is the summary that says whether mail flows. It consists of *clauses*, which the
+ * explain_write_*() functions append to a memory stream, `line`. Three control characters give it a
+ * structure, so that it can be printed both as short lines and as one sentence:
+ *
+ *     "\n"   begins a clause
+ *     CAUSE  separates a verdict, such as "mail WAITS", from its cause
+ *     "\t"   precedes a command that the operator can paste
+ *
+ * The *decisive* limit is the one that the library names as its reason to admit or refuse the mail.
+ * A *row* is an entry of the table of mail (shm/monitor/mail/table.h), which has each limit's
+ * queue.
  */
 
 #include "conf/base/name.h"
@@ -20,35 +32,47 @@
 #define RETRY_MS_UNKNOWN (INT64_MAX / 2)
 
 struct findings {
-    const struct bridge_client *client; /* says which segment to read */
-    struct target target;
+    const struct bridge_client *client;     /* says which segment to read */
+    struct target target;                   /* what the operand has been resolved to */
     struct slotshare_connection connection; /* the names of the connection to explain */
     unsigned recipients;                    /* the recipients of the message */
     struct conf *conf;                      /* the file; NULL: not known */
-    struct slotshare_explanation why;
+    struct slotshare_explanation why; /* the limits that apply, and whether they admit the mail */
     struct slotshare_detail detail[SLOTSHARE_LIMITS_MAX]; /* the details of each counter in `why` */
     /* The line in the file of each step; 0: none, or not read from a file. */
     unsigned step_line[SLOTSHARE_STEPS];
     /* The steps of finding the connection's limits; unused when a counter is explained. */
     struct slotshare_step step[SLOTSHARE_STEPS];
     bool brief; /* print the short form, for a terminal */
-    /* from a file */
-    const char *file; /* NULL: from a segment. `share` of a limit is that of this node before any
-                         node has requested a slot */
-    /* from a segment */
+
+    /* The file that --config names; NULL: the limits are read from a segment. For a file, the
+     * `share` of a limit is what this node has before any node has requested a slot. */
+    const char *file;
+
+    /* The remaining fields are set only for a segment. */
     struct snapshot snapshot; /* of the decisive counter alone */
-    json_t *changes;          /* changes_list() */
+    json_t *changes;          /* the overrides and paces, from changes_list() */
     json_t *status;           /* the bridge's status; NULL: it does not answer */
     /* The parts of each quota in `why`, from explain_quota_breakdown_of(). */
     json_t *quota[SLOTSHARE_LIMITS_MAX];
     const json_t *queue; /* the row of the longest queue under `why`, on all hosts; NULL: none */
     struct mail_figures local_mail; /* this host's mail, added up over the limits of `why` */
-    const json_t *held_sender;      /* explain_find_sender_at_limit() */
+    const json_t *held_sender;      /* the row from explain_find_sender_at_limit() */
     struct problem_list problems;   /* those of `status` that concern this mail (concern.h) */
-    const json_t *failing;  /* its row with the most failed attempts; NULL: none has attempts */
-    bool failing_is_shared; /* that row also has other mail */
-    char problem[1024];     /* error of the request to the bridge; "": none */
+    const json_t *failing;          /* this mail's row with the most failures; NULL: none */
+    bool failing_is_shared;         /* that row also has other mail */
+    char bridge_error[1024];        /* error of the request to the bridge; "": none */
 };
+
+/** Return whether the question is about a counter, and not about a connection. */
+static inline bool explain_asks_about_counter(const struct findings *facts) {
+    return facts->target.counter[0] != '\0';
+}
+
+/** Return whether a limit counts events within a window of time, and not open connections. */
+static inline bool explain_is_rate_limit(const struct slotshare_limit *limit) {
+    return limit->seconds != 0;
+}
 
 /** Return the limit that the reason is about. */
 static inline const struct slotshare_limit *explain_decisive_limit(const struct findings *facts) {
@@ -85,12 +109,14 @@ const json_t *explain_next_override_of_limit(const struct findings *facts,
  * receiver. NULL: there is none, or the connection has a sender already. */
 const json_t *explain_find_sender_at_limit(const struct findings *facts, slotshare *handle);
 
-/** A name without a prefix is a login. Replace it by the envelope sender or local user of that
- * name, if more is known of that one. snapshot: of all counters */
+/** The sender in an identity is a login, unless it has a prefix. Replace it by the envelope
+ * sender or the local user of the same name if there is stronger evidence that this one is in
+ * use, and then print a note on stderr.
+ * @param snapshot  must have all counters */
 void explain_choose_sender(const struct snapshot *snapshot, const struct conf *conf,
                            char identity[SLOTSHARE_BINDING_MAX + 1]);
 
-/** Return what this host's reports have in the row of a counter, for all source addresses. */
+/** Return this host's mail in the row of a counter, added up over all source addresses. */
 struct mail_figures explain_mail_of_this_host(const struct findings *facts, const char *counter);
 
 /** Write a clause about a limit that has the receiver's name in the wrong place, if there is one.
@@ -100,16 +126,16 @@ void explain_write_near_miss(FILE *line, const struct findings *facts);
 /** Write a clause about facts->held_sender, if there is one. */
 void explain_write_sender_at_limit(FILE *line, const struct findings *facts);
 
-/** Write why the decisive limit admits or refuses, with times as people say them. */
+/** Write why the decisive limit admits or refuses the mail, with times in words. */
 void explain_format_reason(const struct findings *facts, char *out, size_t size);
 
 /** Return the line that answers whether mail flows. free() it. NULL: out of memory */
 char *explain_summary_line(const struct findings *facts);
 
-/** As explain_summary_line(), with a newline between clauses, a tab before a command, and CAUSE. */
+/** Return the answer as clauses, with their control characters. free() it. NULL: no memory */
 char *explain_summary_for_terminal(const struct findings *facts);
 
-/** Convert such clauses to one sentence. free() it. NULL: out of memory */
+/** Convert clauses to one sentence. free() it. NULL: out of memory */
 char *explain_join_clauses(const char *clauses);
 
 /** Print the answer in short lines, for a terminal. */

@@ -1,12 +1,20 @@
 /* SPDX-License-Identifier: MIT */
-/* slotshare explain: print what was found as JSON. */
+/*
+ * slotshare explain --json: convert the findings to one JSON object. Scripts read it, and the
+ * help text in explain.c lists its fields.
+ *
+ * The object has the connection, an array "scopes" with each step of the search for its limit,
+ * and an array "counters" with each limit that applies. Its top level repeats the fields of one
+ * of those limits. Some fields exist only if the limits were read from a file, and others only
+ * for a segment.
+ */
 #include <stdlib.h>
 
 #include "conf/base/sender.h"
 #include "shm/monitor/format/json.h"
 #include "tools/slotshare/explain/explain.h"
 
-enum { FORMAT_VERSION = 1 };
+enum { FORMAT_VERSION = 1 }; /* increase it when the meaning of a field changes */
 
 static json_t *line_number_json(unsigned line) {
     return line != 0 ? json_integer(line) : json_null();
@@ -47,31 +55,41 @@ static json_t *scope_json(const struct findings *facts, size_t index) {
 static json_t *scopes_json(const struct findings *facts) {
     json_t *list = json_array();
 
-    for (size_t i = 0; facts->target.counter[0] == '\0' && i < SLOTSHARE_STEPS; i++) {
+    for (size_t i = 0; !explain_asks_about_counter(facts) && i < SLOTSHARE_STEPS; i++) {
         (void)json_array_append_new(list, scope_json(facts, i));
     }
     return list;
 }
 
-/* Fields that only a limit in force has. */
-static json_t *limit_usage_json(const struct findings *facts, const struct slotshare_limit *limit) {
+/* Return the fields that a limit has only if it was read from a segment. */
+static json_t *usage_fields_json(const struct findings *facts,
+                                 const struct slotshare_limit *limit) {
     size_t cursor = 0;
     const json_t *override = explain_next_override_of_limit(facts, limit, &cursor);
     json_t *lowered = json_object_get(override, "lowered");
 
-    return json_pack("{s:i, s:i, s:i, s:b, s:O*}", "share", limit->share, "in_use", limit->in_use,
-                     "cluster_in_use", limit->cluster_in_use, "would_admit", limit->would_admit,
+    /* clang-format off */
+    return json_pack("{s:i, s:i, s:i, s:b, s:O*}",
+                     "share", limit->share,
+                     "in_use", limit->in_use,
+                     "cluster_in_use", limit->cluster_in_use,
+                     "would_admit", limit->would_admit,
                      "lowered", lowered);
+    /* clang-format on */
 }
 
-/* Fields that only a rate limit has. */
-static json_t *rate_json(const struct findings *facts, const struct slotshare_limit *limit) {
+/* Return the fields that only a rate limit has. */
+static json_t *rate_fields_json(const struct findings *facts, const struct slotshare_limit *limit) {
     const bool has_retry_time =
         facts->file == NULL && !limit->would_admit && limit->retry_ms != UINT64_MAX;
     json_t *retry = has_retry_time ? json_integer((json_int_t)limit->retry_ms) : json_null();
 
-    return json_pack("{s:I, s:o, s:O*}", "seconds", (json_int_t)limit->seconds, "retry_ms", retry,
+    /* clang-format off */
+    return json_pack("{s:I, s:o, s:O*}",
+                     "seconds", (json_int_t)limit->seconds,
+                     "retry_ms", retry,
                      "quota", explain_quota_breakdown_of(facts, limit));
+    /* clang-format on */
 }
 
 static json_t *limit_json(const struct findings *facts, const struct slotshare_limit *limit) {
@@ -91,17 +109,21 @@ static json_t *limit_json(const struct findings *facts, const struct slotshare_l
                              "source", text_to_json_string(limit->source));
     /* clang-format on */
 
-    json_t *cause = json_pack("{s:s, s:I, s:i}", "cause", describe_cause_name(detail->cause),
-                              "until", (json_int_t)detail->until, "base_limit", detail->base_limit);
+    /* clang-format off */
+    json_t *cause = json_pack("{s:s, s:I, s:i}",
+                              "cause", describe_cause_name(detail->cause),
+                              "until", (json_int_t)detail->until,
+                              "base_limit", detail->base_limit);
+    /* clang-format on */
     (void)json_object_update_new(json, cause);
 
     if (facts->file != NULL) {
         (void)json_object_update_new(json, json_pack("{s:i}", "opening_share", limit->share));
     } else {
-        (void)json_object_update_new(json, limit_usage_json(facts, limit));
+        (void)json_object_update_new(json, usage_fields_json(facts, limit));
     }
-    if (limit->seconds != 0) {
-        (void)json_object_update_new(json, rate_json(facts, limit));
+    if (explain_is_rate_limit(limit)) {
+        (void)json_object_update_new(json, rate_fields_json(facts, limit));
     }
     return json;
 }
@@ -115,8 +137,8 @@ static json_t *limits_json(const struct findings *facts) {
     return list;
 }
 
-/* Fields of the connection that exist only for a file, or only for a segment. */
-static json_t *details_json(const struct findings *facts) {
+/* Return the fields of the top level that exist only for a file, or only for a segment. */
+static json_t *origin_fields_json(const struct findings *facts) {
     const struct slotshare_explanation *why = &facts->why;
     json_t *waits = json_object_get(facts->snapshot.answer, "waits");
 
@@ -161,6 +183,6 @@ json_t *explain_json(const struct findings *facts) {
     /* The top level repeats the winning scope's limit, or else the decisive one. */
     const struct slotshare_limit *limit = winner != NULL ? winner : explain_decisive_limit(facts);
     (void)json_object_update_new(root, limit_json(facts, limit));
-    (void)json_object_update_new(root, details_json(facts));
+    (void)json_object_update_new(root, origin_fields_json(facts));
     return root;
 }

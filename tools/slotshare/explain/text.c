@@ -1,6 +1,15 @@
 /* SPDX-License-Identifier: MIT */
-/* slotshare explain: print the full explanation as text: the answer, the scopes, each limit, and
- * its usage. */
+/*
+ * slotshare explain: print the full explanation as text, for a pipe or with --verbose. It has
+ * these parts:
+ *
+ *   1. the answer, which says whether mail flows
+ *   2. the connection, and the scopes in their order of precedence (not for a counter)
+ *   3. each limit that applies, with its overrides and its usage
+ *   4. for a segment: whether a slot would be granted, and who holds the slots
+ *
+ * Most lines are *fields*: a label of up to 16 characters, and a value at VALUE_COLUMN.
+ */
 #include <stdlib.h>
 #include <string.h>
 
@@ -13,6 +22,7 @@
 
 enum { HOLDERS_SHOWN = 20, VALUE_COLUMN = 17 };
 
+/* Print a field with a number. SLOTSHARE_UNLIMITED is printed as a word. */
 static void print_number_field(const char *label, int value) {
     printf("%-16s %s\n", label, text_format_limit(value).text);
 }
@@ -25,7 +35,7 @@ static void print_name_field(const char *label, const char *name) {
     print_text_field(label, *name != '\0' ? name : "(not given)");
 }
 
-static void print_scope_step(const struct slotshare_step *step, bool wins) {
+static void print_scope_step(const struct slotshare_step *step, bool counts_connection) {
     const char *scope = slotshare_scope_name(step->scope);
     if (!step->applies || !step->set) {
         lines_printf(stdout, VALUE_COLUMN + 1, "  %-15s %s", scope,
@@ -33,13 +43,14 @@ static void print_scope_step(const struct slotshare_step *step, bool wins) {
         return;
     }
 
-    const char *mark = wins ? "  <- applies" : "  (does not count this connection)";
+    const char *mark = counts_connection ? "  <- applies" : "  (does not count this connection)";
     lines_printf(stdout, VALUE_COLUMN + 1, "  %-15s %s%s at %s%s", scope,
                  text_format_limit(step->limit).text, step->observed ? ", only observed," : "",
                  step->source, mark);
 }
 
-/* Does this scope count the connection? Overrides can make that true of several. */
+/* Return whether the connection counts against the limit for open connections of this scope.
+ * Usually one scope wins, but overrides can make this true of several. */
 static bool scope_counts_connection(const struct findings *facts, enum slotshare_scope scope) {
     for (uint32_t i = 0; i < facts->why.count; i++) {
         const struct slotshare_limit *limit = &facts->why.counter[i];
@@ -62,7 +73,8 @@ static void print_slot_holders(const struct snapshot *snapshot) {
     }
 }
 
-/* Show the overrides of a limit. While one is not confirmed, the lower limit is in force here. */
+/* Print the overrides of a limit. Until the cluster has confirmed an override, the lower of the
+ * old and the new limit is in force on this host. */
 static void print_limit_overrides(const struct findings *facts,
                                   const struct slotshare_limit *limit) {
     char *text = NULL;
@@ -72,16 +84,18 @@ static void print_limit_overrides(const struct findings *facts,
         return;
     }
 
-    const json_t *override;
-    for (size_t cursor = 0;
-         (override = explain_next_override_of_limit(facts, limit, &cursor)) != NULL;) {
+    for (size_t cursor = 0;;) {
+        const json_t *override = explain_next_override_of_limit(facts, limit, &cursor);
+        if (override == NULL) {
+            break;
+        }
         print_override(out, "override         ", override);
     }
 
     /* Print the text line by line, so that each line is broken to fit the terminal. */
     const bool is_complete = fclose(out) == 0;
     for (char *rest = is_complete ? text : NULL; rest != NULL;) {
-        lines_print(stdout, strsep(&rest, "\n"), 0, VALUE_COLUMN);
+        lines_print(stdout, strsep(&rest, "\n"), /* first_indent = */ 0, VALUE_COLUMN);
     }
     free(text);
 }
@@ -95,7 +109,7 @@ static void print_limit_definition(const struct findings *facts,
         print_text_field("scope", slotshare_scope_name(limit->scope));
     }
 
-    if (limit->seconds != 0) {
+    if (explain_is_rate_limit(limit)) {
         printf("%-16s %d in any %u s\n", "limit", limit->limit, limit->seconds);
     } else {
         print_number_field("limit", limit->limit);
@@ -111,7 +125,7 @@ static void print_limit_usage(const struct findings *facts, const struct slotsha
     if (clustered) {
         print_number_field("reserve", limit->reserve);
     }
-    print_number_field(limit->seconds != 0 ? "used here" : "in use here", limit->in_use);
+    print_number_field(explain_is_rate_limit(limit) ? "used here" : "in use here", limit->in_use);
     if (clustered) {
         print_number_field("in the cluster", limit->cluster_in_use);
     }
@@ -148,9 +162,9 @@ static void print_nodes(const struct findings *facts) {
     if (snapshot->answered && !tables_show_nodes(stdout, snapshot)) {
         puts("out of memory for the hosts");
     }
-    if (!snapshot->answered && facts->problem[0] != '\0') {
+    if (!snapshot->answered && facts->bridge_error[0] != '\0') {
         putchar('\n');
-        lines_printf(stdout, 2, "hosts are not known: %s", facts->problem);
+        lines_printf(stdout, LINES_INDENT, "hosts are not known: %s", facts->bridge_error);
     }
 
     for (size_t i = 0; i < snapshot->waits; i++) {
@@ -201,12 +215,13 @@ void explain_show(const struct findings *facts) {
         explain_show_answer(facts);
     } else {
         char *answer = explain_summary_line(facts);
-        lines_print(stdout, answer != NULL ? answer : "out of memory", 0, 0);
+        lines_print(stdout, answer != NULL ? answer : "out of memory", /* first_indent = */ 0,
+                    /* later_indent = */ 0);
         free(answer);
     }
 
     putchar('\n');
-    if (facts->target.counter[0] == '\0') {
+    if (!explain_asks_about_counter(facts)) {
         print_connection_and_scopes(facts);
     }
     for (uint32_t i = 0; i < why->count; i++) {
