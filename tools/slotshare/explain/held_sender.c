@@ -1,6 +1,17 @@
 /* SPDX-License-Identifier: MIT */
-/* slotshare explain: find a limit for senders that holds mail. A question about a receiver names no
- * sender, so such limits are not among those of its connection. The table of mail has them. */
+/*
+ * slotshare explain: the limits for senders, which are [limit] sections that list senders or
+ * count each of them. This file has two tasks:
+ *
+ *   - The name in --sender is a login, unless it begins with "from:" (an envelope sender) or
+ *     "uid:" (a local user). explain_choose_sender() adds that prefix if it seems to be missing.
+ *   - A question about a receiver names no sender, so the limits of its connection include none
+ *     for senders. explain_find_sender_at_limit() searches the table of mail for one that is
+ *     full, and that may delay mail to this receiver.
+ *
+ * The table of mail (shm/monitor/mail/table.h) has the queued mail of all hosts. The row of
+ * [limit "each"] is named "limit:each", or "limit:each,sender:bob" if it counts each sender.
+ */
 #include <inttypes.h>
 #include <string.h>
 
@@ -12,96 +23,137 @@
 #include "tools/slotshare/explain/explain.h"
 #include "tools/slotshare/explain/lines.h"
 
-enum { DOMAIN = 1, HOST }; /* the parts of section_matches_name() */
+/* ---- which sender the operator means ---- */
 
 /* What shows that a sender is in use, from the weakest to the strongest. */
-enum evidence { UNKNOWN, IS_COUNTED, IS_LISTED, HAS_QUEUE };
+enum evidence {
+    EVIDENCE_NONE,
+    EVIDENCE_COUNTER, /* the segment has a counter for the sender */
+    EVIDENCE_CONFIG,  /* a [limit] of the configuration lists the sender */
+    EVIDENCE_ROW,     /* the table of mail has a row for the sender */
+};
 
-static enum evidence evidence_of_sender(const struct snapshot *snapshot, const struct conf *conf,
-                                        const char *sender) {
+static bool table_has_sender(const struct snapshot *snapshot, const char *sender) {
     size_t i;
     const json_t *row;
     json_array_foreach(json_object_get(snapshot->mail, "limits"), i, row) {
         if (counter_name_has_part(field_text(row, "name"), sender)) {
-            return HAS_QUEUE;
+            return true;
         }
     }
+    return false;
+}
 
-    for (i = 0; conf != NULL && i < conf->selectors; i++) {
+static bool config_lists_sender(const struct conf *conf, const char *sender) {
+    for (size_t i = 0; i < conf->selectors; i++) {
         if (strcmp(conf->selector[i].name, sender) == 0) {
-            return IS_LISTED;
+            return true;
         }
     }
+    return false;
+}
 
-    for (i = 0; i < snapshot->counters; i++) {
+static bool segment_counts_sender(const struct snapshot *snapshot, const char *sender) {
+    for (size_t i = 0; i < snapshot->counters; i++) {
         if (counter_name_has_part(snapshot->counter[i].stat.name, sender)) {
-            return IS_COUNTED;
+            return true;
         }
     }
-    return UNKNOWN;
+    return false;
+}
+
+/* Return the strongest evidence that a sender is in use. `conf` can be NULL. */
+static enum evidence evidence_of_sender(const struct snapshot *snapshot, const struct conf *conf,
+                                        const char *sender) {
+    if (table_has_sender(snapshot, sender)) {
+        return EVIDENCE_ROW;
+    }
+    if (conf != NULL && config_lists_sender(conf, sender)) {
+        return EVIDENCE_CONFIG;
+    }
+    return segment_counts_sender(snapshot, sender) ? EVIDENCE_COUNTER : EVIDENCE_NONE;
 }
 
 void explain_choose_sender(const struct snapshot *snapshot, const struct conf *conf,
                            char identity[SLOTSHARE_BINDING_MAX + 1]) {
-    char *login = strchr(identity, ',');
-    if (login == NULL) {
+    /* An identity is "BINDING,SENDER", or only "BINDING". */
+    char *comma = strchr(identity, ',');
+    if (comma == NULL) {
         return;
     }
+    char *login = comma + 1;
 
-    login++;
-
-    /* The name can also be an envelope sender if it has an '@', or else a local user. */
-    char prefixed[2 * SLOTSHARE_SENDER_MAX];
-    char buffer[SLOTSHARE_SENDER_MAX + 1];
+    /* The alternative is an envelope sender if the name has an '@', and otherwise a local user. */
+    char prefixed[2 * SLOTSHARE_SENDER_MAX]; /* room for a prefix and the longest sender */
+    char numeric_uid[SLOTSHARE_SENDER_MAX + 1];
     const char *prefix = strchr(login, '@') != NULL ? "from" : "uid";
     (void)snprintf(prefixed, sizeof prefixed, "%s:%s", prefix, login);
-    const char *other = sender_resolve_user(prefixed, buffer);
+    const char *alternative = sender_resolve_user(prefixed, numeric_uid);
+    if (alternative == NULL) {
+        return; /* this host has no such user */
+    }
 
-    if (other != NULL &&
-        evidence_of_sender(snapshot, conf, other) > evidence_of_sender(snapshot, conf, login)) {
-        lines_printf(stderr, 2, "note: this explains the sender %s, and not the login %s", other,
-                     login);
-        (void)snprintf(login, SLOTSHARE_BINDING_MAX + 1 - (size_t)(login - identity), "%s", other);
+    if (evidence_of_sender(snapshot, conf, alternative) >
+        evidence_of_sender(snapshot, conf, login)) {
+        lines_printf(stderr, LINES_INDENT,
+                     "note: this explains the sender %s, and not the login %s", alternative, login);
+        const size_t login_offset = (size_t)(login - identity);
+        (void)snprintf(login, SLOTSHARE_BINDING_MAX + 1 - login_offset, "%s", alternative);
     }
 }
 
-static const char *nonempty_or_null(const char *name) {
+/* ---- a full limit for senders that may delay a receiver's mail ---- */
+
+/* section_matches_name() takes NULL for a name that is not known. That matches only a section
+ * which needs no such name. */
+static const char *null_if_empty(const char *name) {
     return *name != '\0' ? name : NULL;
 }
 
 static bool limit_applies_to_receiver(const struct findings *facts,
                                       const struct conf_limit *limit) {
     const struct slotshare_connection *to = &facts->connection;
-    return section_matches_name(facts->conf, limit, DOMAIN, nonempty_or_null(to->domain)) &&
-           section_matches_name(facts->conf, limit, HOST, nonempty_or_null(to->host));
+    return section_matches_name(facts->conf, limit, PART_DOMAIN, null_if_empty(to->domain)) &&
+           section_matches_name(facts->conf, limit, PART_HOST, null_if_empty(to->host));
 }
 
-/* Return whether a row of the table of mail belongs to this limit, and is full. */
+/* Return whether this host reports mail for the receiver that waits for some limit for senders. */
+static bool senders_delay_local_mail(const struct findings *facts) {
+    return facts->local_mail.held_by_senders > 0;
+}
+
+/* Return whether a row of the table of mail belongs to this [limit], and is full. */
 static bool row_shows_limit_is_full(const struct findings *facts, const json_t *row,
                                     const struct conf_limit *limit, slotshare *handle) {
-    const char *name = field_text(row, "name");
-    char counter[2 * SLOTSHARE_COUNTER_MAX];
-    const size_t length = (size_t)snprintf(counter, sizeof counter, "limit:%s", limit->binding);
+    const char *row_name = field_text(row, "name");
+    const char *limit_name = limit->binding; /* a [limit] keeps its name in this field */
+    char counter[2 * SLOTSHARE_COUNTER_MAX]; /* room for a row's name and a suffix */
+
+    /* The names of the limit's counters begin with "limit:NAME". The row's name must end there, or
+     * continue with the sender after a comma. */
+    const size_t prefix_length = (size_t)snprintf(counter, sizeof counter, "limit:%s", limit_name);
     const bool is_per_sender = conf_counts_per_sender(limit);
-    const char after_limit = is_per_sender ? ',' : '\0';
-    if (strncmp(name, counter, length) != 0 || name[length] != after_limit) {
+    const char after_prefix = is_per_sender ? ',' : '\0';
+    if (strncmp(row_name, counter, prefix_length) != 0 || row_name[prefix_length] != after_prefix) {
         return false;
     }
 
-    /* A sender's limit can be full on another host, which only its queued mail shows here. */
-    if ((is_per_sender || facts->local_mail.held_by_senders > 0) &&
-        field_number(row, "queued") > 0) {
+    /* A sender's limit can be full on another host. This host sees that only by the queued mail. */
+    if ((is_per_sender || senders_delay_local_mail(facts)) && field_number(row, "queued") > 0) {
         return true;
     }
 
+    /* Otherwise ask this host's counter. Its full name ends in a suffix such as ",messages". */
     struct slotshare_explanation why;
-    (void)snprintf(counter, sizeof counter, "%s%s", name, name_option[limit->option].suffix);
+    (void)snprintf(counter, sizeof counter, "%s%s", row_name, name_option[limit->option].suffix);
     if (slotshare_explain_counter(handle, counter, &why) != SLOTSHARE_OK || why.would_admit) {
         return false;
     }
 
-    /* Below its share, a quota refuses only until the bridge has stored it. */
-    return why.counter[why.decisive].in_use >= why.counter[why.decisive].share;
+    /* A quota also refuses below its share, but only until the bridge has stored its usage. That
+     * does not count as full. */
+    const struct slotshare_limit *refusing = &why.counter[why.decisive];
+    return refusing->in_use >= refusing->share;
 }
 
 struct mail_figures explain_mail_of_this_host(const struct findings *facts, const char *counter) {
@@ -117,9 +169,8 @@ struct mail_figures explain_mail_of_this_host(const struct findings *facts, cons
     return sum;
 }
 
-/* Return whether it is certain that none of a sender's queued mail is for this receiver. Only this
- * host's reports tell that, and only if the receiver has a limit. */
-static bool has_no_mail_for_receiver(const struct findings *facts, const json_t *sender) {
+/* Return whether any limit of the connection is finite, and is not only observed. */
+static bool connection_has_enforced_limit(const struct findings *facts) {
     bool has_limit = false;
     for (uint32_t i = 0; i < facts->why.count; i++) {
         const struct slotshare_limit *limit = &facts->why.counter[i];
@@ -127,34 +178,60 @@ static bool has_no_mail_for_receiver(const struct findings *facts, const json_t 
             has_limit = true;
         }
     }
+    return has_limit;
+}
 
-    return has_limit && explain_mail_of_this_host(facts, field_text(sender, "name")).queued > 0 &&
+/* Return whether it is certain that none of the queued mail in a sender's row is for this receiver.
+ * Only this host's reports can show that: they have mail in the sender's row, but the receiver's
+ * rows have none that waits for a sender's limit. This requires that the receiver has a limit. */
+static bool row_surely_lacks_mail_for_receiver(const struct findings *facts, const json_t *row) {
+    if (!connection_has_enforced_limit(facts)) {
+        return false;
+    }
+    return explain_mail_of_this_host(facts, field_text(row, "name")).queued > 0 &&
            facts->local_mail.held_by_senders == 0;
 }
 
-static bool limit_delays_mail_of_row(const struct findings *facts, const struct conf_limit *limit,
-                                     const json_t *row, slotshare *handle) {
+/* Return whether `limit` is a limit for senders that covers the receiver, and `row` is a full
+ * row of that limit which may have mail for the receiver. */
+static bool sender_limit_may_delay_mail(const struct findings *facts,
+                                        const struct conf_limit *limit, const json_t *row,
+                                        slotshare *handle) {
     if (!conf_is_by_sender(limit) || !limit_applies_to_receiver(facts, limit)) {
         return false;
     }
     return row_shows_limit_is_full(facts, row, limit, handle) &&
-           !has_no_mail_for_receiver(facts, row);
+           !row_surely_lacks_mail_for_receiver(facts, row);
+}
+
+static bool row_has_mail(const json_t *row) {
+    return !field_equals(row, "state", MAIL_EMPTY);
+}
+
+/* Return whether a row has mail, and belongs to any limit for senders that may delay the receiver's
+ * mail. */
+static bool row_may_delay_mail(const struct findings *facts, const json_t *row, slotshare *handle) {
+    for (size_t i = 0; row_has_mail(row) && i < facts->conf->limits; i++) {
+        if (sender_limit_may_delay_mail(facts, &facts->conf->limit[i], row, handle)) {
+            return true;
+        }
+    }
+    return false;
 }
 
 const json_t *explain_find_sender_at_limit(const struct findings *facts, slotshare *handle) {
-    if (facts->conf == NULL || facts->target.counter[0] != '\0' ||
-        identity_split(facts->connection.binding).sender[0] != '\0') {
+    if (facts->conf == NULL || explain_asks_about_counter(facts)) {
         return NULL;
+    }
+    if (identity_split(facts->connection.binding).sender[0] != '\0') {
+        return NULL; /* the connection's own limits include those of its sender */
     }
 
     size_t i;
     const json_t *row;
     json_array_foreach(json_object_get(facts->snapshot.mail, "limits"), i, row) {
-        for (size_t k = 0; !field_equals(row, "state", MAIL_EMPTY) && k < facts->conf->limits;
-             k++) {
-            if (limit_delays_mail_of_row(facts, &facts->conf->limit[k], row, handle)) {
-                return row;
-            }
+        if (row_may_delay_mail(facts, row, handle)) {
+            return row;
         }
     }
     return NULL;
@@ -166,7 +243,8 @@ void explain_write_sender_at_limit(FILE *line, const struct findings *facts) {
         return;
     }
 
-    const char *caveat = facts->local_mail.held_by_senders > 0 ? "" : "perhaps unrelated: ";
+    /* Only this host's reports can confirm that senders' limits delay the receiver's mail. */
+    const char *caveat = senders_delay_local_mail(facts) ? "" : "perhaps unrelated: ";
     fprintf(line, "\n%s%s is full", caveat, field_text(row, "name"));
     if (field_number(row, "queued") > 0) {
         fprintf(line, ", with %" PRId64 " queued for all receivers", field_number(row, "queued"));
