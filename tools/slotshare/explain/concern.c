@@ -1,6 +1,18 @@
 /* SPDX-License-Identifier: MIT */
-/* slotshare explain: find all limits that the mail in question can be under, and select the
- * problems and the failed attempts that belong to them. */
+/*
+ * slotshare explain: select the problems and the failed attempts that belong to the mail in
+ * question.
+ *
+ * The operator's *question* leaves names open, such as the MX host or the binding, so its mail
+ * can be under more limits than those of the one connection that is explained. This file first
+ * collects the counters of all connections that fit the question. It then compares each problem
+ * of `slotshare status`, and each row of the table of mail, with them.
+ *
+ * A counter is *exclusive* if only the mail in question has it, and *shared* if unrelated mail
+ * has it too. To find out which, the same connection is explained for ANY_RECEIVER, a name that
+ * no limit lists. An *identity* is a binding with a source address and a sender
+ * (conf/base/sender.h).
+ */
 #include "tools/slotshare/explain/concern.h"
 
 #include <string.h>
@@ -18,17 +30,13 @@ struct question {
     const struct limits *limits;
     const struct findings *facts;
     struct identity from; /* only the parts that the operator has named */
-    /* A key for each counter of this mail. Its value is false if other receivers' mail shares the
-     * counter. */
+    /* An object with a key for each counter of this mail. Its value is true if the counter is
+     * exclusive, and false if it is shared. */
     json_t *counters;
 };
 
 static bool has_receiver(const struct findings *facts) {
     return *facts->connection.domain != '\0' || *facts->connection.host != '\0';
-}
-
-static bool asks_about_counter(const struct findings *facts) {
-    return *facts->target.counter != '\0';
 }
 
 static const char *text_or(const char *text, const char *fallback) {
@@ -40,12 +48,12 @@ static const char *text_or(const char *text, const char *fallback) {
 /* Find the limits of a connection. Invalid names have none. */
 static void find_limits(const struct question *question, struct slotshare_connection to,
                         struct slotshare_explanation *why) {
-    if (limits_explain(question->limits, &to, "", why) != SLOTSHARE_OK) {
+    if (limits_explain(question->limits, &to, /* counter = */ "", why) != SLOTSHARE_OK) {
         why->count = 0;
     }
 }
 
-static bool has_counter(const struct slotshare_explanation *why, const char *counter) {
+static bool explanation_has_counter(const struct slotshare_explanation *why, const char *counter) {
     for (uint32_t i = 0; i < why->count; i++) {
         if (mail_table_joins(why->counter[i].counter, counter)) {
             return true;
@@ -54,43 +62,47 @@ static bool has_counter(const struct slotshare_explanation *why, const char *cou
     return false;
 }
 
-/* Add the counters of a connection.
- * @param other        unrelated mail, for comparison
- * @param adds_shared  also add the counters that the two have in common */
+/* Add the counters of a connection to question->counters.
+ * @param unrelated  a connection of other mail. The counters that it has, too, are the shared
+ *     ones.
+ * @param with_shared  add the shared counters as well as the exclusive ones */
 static void add_counters(struct question *question, struct slotshare_connection to,
-                         struct slotshare_connection other, bool adds_shared) {
-    struct slotshare_explanation of_connection, of_other;
+                         struct slotshare_connection unrelated, bool with_shared) {
+    struct slotshare_explanation of_connection, of_unrelated;
     find_limits(question, to, &of_connection);
-    find_limits(question, other, &of_other);
+    find_limits(question, unrelated, &of_unrelated);
 
     for (uint32_t i = 0; i < of_connection.count; i++) {
-        const bool is_exclusive = !has_counter(&of_other, of_connection.counter[i].counter);
-        if (is_exclusive || adds_shared) {
+        const bool is_exclusive =
+            !explanation_has_counter(&of_unrelated, of_connection.counter[i].counter);
+        if (is_exclusive || with_shared) {
             (void)json_object_set_new_nocheck(question->counters, of_connection.counter[i].counter,
                                               json_boolean(is_exclusive));
         }
     }
 }
 
+/* Add the counters of an identity's connections to the explained host, and to each MX host. */
 static void add_counters_of_each_host(struct question *question, const char *identity,
-                                      bool adds_shared) {
+                                      bool with_shared) {
     const struct findings *facts = question->facts;
     const struct slotshare_connection anywhere = {identity, ANY_RECEIVER, ANY_RECEIVER};
     struct slotshare_connection to = {identity, facts->connection.domain, facts->connection.host};
 
-    add_counters(question, to, anywhere, adds_shared);
+    add_counters(question, to, anywhere, with_shared);
     for (size_t i = 0; i < facts->target.mx.count; i++) {
         to.host = facts->target.mx.host[i].name;
-        add_counters(question, to, anywhere, adds_shared);
+        add_counters(question, to, anywhere, with_shared);
     }
 }
 
-/* Add the counters of the question's identity, with the parts that it leaves open taken from
- * another identity. */
-static void add_counters_of_identity(struct question *question, const char *other,
-                                     bool adds_shared) {
+/* Add the counters of the identity in the question. Take the parts that the question leaves
+ * open from `fallback`, except that Postfix's transport for the receiver is preferred as the
+ * binding. */
+static void add_counters_of_identity(struct question *question, const char *fallback,
+                                     bool with_shared) {
     const struct identity *from = &question->from;
-    const struct identity defaults = identity_split(other);
+    const struct identity defaults = identity_split(fallback);
     const char *transport = question->facts->target.relay.transport;
     char without_sender[SLOTSHARE_BINDING_MAX + 1], identity[SLOTSHARE_BINDING_MAX + 1];
 
@@ -100,17 +112,21 @@ static void add_counters_of_identity(struct question *question, const char *othe
 
     const char *sender = text_or(from->sender, defaults.sender);
     if (slotshare_with_sender(identity, without_sender, sender) == SLOTSHARE_OK) {
-        add_counters_of_each_host(question, identity, adds_shared);
+        add_counters_of_each_host(question, identity, with_shared);
     }
 }
 
-/* Mail to a receiver can have any identity, so try each that the file or a problem names. */
-static void add_counters_of_receiver(struct question *question, const struct problem_list *all) {
+/* Mail to a receiver can have any identity, so try each one that the file or a problem names.
+ * Of these, add only the exclusive counters, because the shared ones would belong to every
+ * question. */
+static void add_counters_of_receiver(struct question *question,
+                                     const struct problem_list *all_problems) {
     json_t *identities = json_object();
     waiting_add_bindings_of_file(question->facts->conf, identities);
-    for (size_t i = 0; i < all->count; i++) {
+    for (size_t i = 0; i < all_problems->count; i++) {
         struct name_parts name;
-        if (name_split_counter(all->row[i].about, &name) && name.connection.binding != NULL) {
+        if (name_split_counter(all_problems->row[i].about, &name) &&
+            name.connection.binding != NULL) {
             (void)json_object_set_new_nocheck(identities, name.connection.binding, json_true());
         }
     }
@@ -118,34 +134,38 @@ static void add_counters_of_receiver(struct question *question, const struct pro
     const char *identity;
     json_t *unused;
     json_object_foreach(identities, identity, unused) {
-        add_counters_of_identity(question, identity, false);
+        add_counters_of_identity(question, identity, /* with_shared = */ false);
     }
     json_decref(identities);
 
-    add_counters_of_identity(question, "", true);
-    add_counters_of_each_host(question, question->facts->connection.binding, true);
+    add_counters_of_identity(question, "", /* with_shared = */ true);
+    add_counters_of_each_host(question, question->facts->connection.binding,
+                              /* with_shared = */ true);
 }
 
-static void find_counters(struct question *question, const struct problem_list *all) {
+/* Fill in question->counters. The question is about a counter, about a receiver, or else only
+ * about an identity. */
+static void find_counters(struct question *question, const struct problem_list *all_problems) {
     static const struct slotshare_connection any_mail = {"", ANY_RECEIVER, ANY_RECEIVER};
     const struct findings *facts = question->facts;
     struct name_parts name;
 
     if (name_split_counter(facts->target.counter, &name)) {
         if (connection_has_any_name(&name.connection)) {
-            add_counters(question, name.connection, any_mail, true);
+            add_counters(question, name.connection, any_mail, /* with_shared = */ true);
         }
         (void)json_object_set_new_nocheck(question->counters, facts->target.counter, json_true());
     } else if (has_receiver(facts)) {
-        add_counters_of_receiver(question, all);
+        add_counters_of_receiver(question, all_problems);
     } else {
-        add_counters(question, facts->connection, any_mail, true);
+        add_counters(question, facts->connection, any_mail, /* with_shared = */ true);
     }
 }
 
-/* Return whether two counters are of the same limit and source address. Unless the question names
- * an address, it is about all of them. */
-static bool is_same_row(const struct question *question, const char *counter, const char *other) {
+/* Return whether two counters are of the same limit. Their source addresses must be equal too,
+ * but only if both the question and `other` have one. */
+static bool counters_match(const struct question *question, const char *counter,
+                           const char *other) {
     struct name_parts name;
     if (!mail_table_joins(counter, other) || !name_split_counter(other, &name)) {
         return false;
@@ -159,22 +179,27 @@ static bool is_same_row(const struct question *question, const char *counter, co
            strcmp(identity_split(name.connection.binding).address, from.address) == 0;
 }
 
-/* Return whether the mail of these names is under the counter that was asked for, and other mail
- * is not. */
-static bool leads_to_counter(const struct question *question, struct slotshare_connection to) {
+/* Return whether this connection counts against the counter in the question, and unrelated mail
+ * does not. */
+static bool leads_to_asked_counter(const struct question *question,
+                                   struct slotshare_connection to) {
     struct slotshare_explanation of_connection, of_any_mail;
     const char *counter = question->facts->target.counter;
 
     find_limits(question, to, &of_connection);
     find_limits(question, (struct slotshare_connection){"", ANY_RECEIVER, ANY_RECEIVER},
                 &of_any_mail);
-    return has_counter(&of_connection, counter) && !has_counter(&of_any_mail, counter);
+    return explanation_has_counter(&of_connection, counter) &&
+           !explanation_has_counter(&of_any_mail, counter);
 }
 
-/* Return whether a counter has some mail of the counter that was asked for. The name of a [limit]
- * stands for each of its counters. */
-static bool is_part_of_counter(const struct question *question, const struct name_parts *name) {
+/* Return whether the counter `name` counts some mail of the counter in the question. If the
+ * operand names a whole [limit], each counter of that section does. */
+static bool has_mail_of_asked_counter(const struct question *question,
+                                      const struct name_parts *name) {
     const struct target *target = &question->facts->target;
+
+    /* Find the [limit] that the operand names as a whole: "limit:NAME", or just "NAME". */
     struct name_parts asked = {.limit = target->text};
     if (name_split_counter(target->text, &asked) && connection_has_any_name(&asked.connection)) {
         asked.limit = NULL;
@@ -186,25 +211,30 @@ static bool is_part_of_counter(const struct question *question, const struct nam
         return true;
     }
     return connection_has_any_name(&name->connection) &&
-           leads_to_counter(question, name->connection);
+           leads_to_asked_counter(question, name->connection);
 }
 
-static bool is_named(const char *asked, const char *name) {
+static bool is_given_and_equal(const char *asked, const char *name) {
     return *asked != '\0' && strcmp(asked, name) == 0;
 }
 
 static bool selector_names_identity(const struct conf_selector *selector,
                                     const struct identity *from) {
-    if (selector->part == CONF_PART_BINDING && is_named(from->binding, selector->name)) {
+    if (selector->part == CONF_PART_BINDING && is_given_and_equal(from->binding, selector->name)) {
         return true;
     }
-    return selector->part == CONF_PART_SENDER && is_named(from->sender, selector->name);
+    return selector->part == CONF_PART_SENDER && is_given_and_equal(from->sender, selector->name);
 }
 
-/* Return whether the [limit] of this name lists the binding or the sender. */
-static bool lists_identity(const struct conf *conf, const char *section,
-                           const struct identity *from) {
-    for (size_t i = 0; conf != NULL && i < conf->limits; i++) {
+/* Return whether the [limit] of this name lists the binding or the sender. A [limit] keeps its
+ * name in the field `binding`. */
+static bool section_lists_identity(const struct conf *conf, const char *section,
+                                   const struct identity *from) {
+    if (conf == NULL) {
+        return false;
+    }
+
+    for (size_t i = 0; i < conf->limits; i++) {
         const struct conf_limit *limit = &conf->limit[i];
         if (limit->scope != SLOTSHARE_SCOPE_LIMIT || strcmp(limit->binding, section) != 0) {
             continue;
@@ -218,28 +248,30 @@ static bool lists_identity(const struct conf *conf, const char *section,
     return false;
 }
 
-/* Without a receiver, the mail of a binding, address or sender is under each limit that names it.
- */
-static bool names_identity(const struct question *question, const struct name_parts *name) {
+/* Return whether a counter, or its [limit], names the binding, address or sender of the
+ * question. If the question has no receiver, its mail is under each such counter. */
+static bool counter_names_identity(const struct question *question, const struct name_parts *name) {
     const struct identity *from = &question->from;
     const struct identity of_counter = identity_split(name->connection.binding);
     if (name->connection.binding == NULL) {
-        return name->limit != NULL && lists_identity(question->facts->conf, name->limit, from);
+        return name->limit != NULL &&
+               section_lists_identity(question->facts->conf, name->limit, from);
     }
-    return is_named(from->binding, of_counter.binding) ||
-           is_named(from->address, of_counter.address) || is_named(from->sender, of_counter.sender);
+    return is_given_and_equal(from->binding, of_counter.binding) ||
+           is_given_and_equal(from->address, of_counter.address) ||
+           is_given_and_equal(from->sender, of_counter.sender);
 }
 
 /* Return whether a limit that is not in question->counters has a part of the mail. */
-static bool has_part_of_mail(const struct question *question, const char *counter) {
+static bool counter_has_part_of_mail(const struct question *question, const char *counter) {
     struct name_parts name;
     if (!name_split_counter(counter, &name)) {
         return false;
     }
-    if (asks_about_counter(question->facts)) {
-        return is_part_of_counter(question, &name);
+    if (explain_asks_about_counter(question->facts)) {
+        return has_mail_of_asked_counter(question, &name);
     }
-    return !has_receiver(question->facts) && names_identity(question, &name);
+    return !has_receiver(question->facts) && counter_names_identity(question, &name);
 }
 
 bool explain_is_about_limit(const struct findings *facts, const struct slotshare_limit *limit,
@@ -259,7 +291,8 @@ bool explain_is_about_limit(const struct findings *facts, const struct slotshare
     return strcmp(about, section) == 0 || strcmp(about, limit->section) == 0;
 }
 
-/* Return whether some of the mail is under the counter or section that a problem is about. */
+/* Return whether some of the mail is under a counter or a section.
+ * @param about  its name, as a problem has it */
 static bool is_under_limit(const struct question *question, const char *about) {
     const struct findings *facts = question->facts;
     for (uint32_t i = 0; i < facts->why.count; i++) {
@@ -271,7 +304,7 @@ static bool is_under_limit(const struct question *question, const char *about) {
     const char *counter;
     json_t *unused;
     json_object_foreach(question->counters, counter, unused) {
-        if (is_same_row(question, counter, about)) {
+        if (counters_match(question, counter, about)) {
             return true;
         }
     }
@@ -279,14 +312,14 @@ static bool is_under_limit(const struct question *question, const char *about) {
     if (facts->local_mail.held_by_senders > 0 && field_equals(facts->held_sender, "name", about)) {
         return true;
     }
-    return has_part_of_mail(question, about);
+    return counter_has_part_of_mail(question, about);
 }
 
-/* ---- its receiver ---- */
+/* ---- the receiver of the mail ---- */
 
-/* Return whether a problem's receiver is this host or domain, or the group of hosts that it belongs
- * to. */
-static bool is_name_of(const char *receiver, const char *name) {
+/* Return whether a problem's receiver is the host or domain `name`, or the group of hosts to
+ * which `name` belongs. */
+static bool receiver_covers_name(const char *receiver, const char *name) {
     char normalized[SLOTSHARE_DOMAIN_MAX + 1], family[NAME_RECEIVER_SIZE];
     if (name_normalize_domain(name, normalized, SLOTSHARE_DOMAIN_MAX) <= 0) {
         return false;
@@ -297,7 +330,7 @@ static bool is_name_of(const char *receiver, const char *name) {
 
 bool explain_goes_to(const struct findings *facts, const char *receiver) {
     for (size_t i = 0; i < facts->target.mx.count; i++) {
-        if (is_name_of(receiver, facts->target.mx.host[i].name)) {
+        if (receiver_covers_name(receiver, facts->target.mx.host[i].name)) {
             return true;
         }
     }
@@ -307,19 +340,20 @@ bool explain_goes_to(const struct findings *facts, const char *receiver) {
     if (name_split_counter(facts->target.counter, &counter)) {
         to = &counter.connection;
     }
-    return is_name_of(receiver, to->domain) || is_name_of(receiver, to->host) ||
-           is_name_of(receiver, facts->target.relay.name);
+    return receiver_covers_name(receiver, to->domain) || receiver_covers_name(receiver, to->host) ||
+           receiver_covers_name(receiver, facts->target.relay.name);
 }
 
-/* about: a row, a host or a domain */
+/* Return whether the mail goes to the receiver of a problem.
+ * @param about  that receiver: the name of a row in the table of mail, a host or a domain */
 static bool is_for_receiver(const struct question *question, const char *about) {
     struct name_parts name;
     if (name_split_counter(about, &name)) {
         return is_under_limit(question, about);
     }
     return explain_goes_to(question->facts, about) ||
-           (asks_about_counter(question->facts) &&
-            leads_to_counter(question, (struct slotshare_connection){"", about, about}));
+           (explain_asks_about_counter(question->facts) &&
+            leads_to_asked_counter(question, (struct slotshare_connection){"", about, about}));
 }
 
 static bool is_sent_by_postfix(const struct findings *facts) {
@@ -327,7 +361,8 @@ static bool is_sent_by_postfix(const struct findings *facts) {
     return reports->count == 1 && strcmp(reports->report[0]->server, "Postfix") == 0;
 }
 
-/* Mail takes its server's relay, unless another next hop is named, or Postfix's tables have one. */
+/* Return whether the mail may go through this relay. Mail takes its server's relay, unless the
+ * question names another next hop, or Postfix's tables have one. */
 static bool may_take_relay(const struct question *question, const char *relay) {
     const struct findings *facts = question->facts;
     const bool has_host = *facts->connection.host != '\0';
@@ -338,21 +373,22 @@ static bool may_take_relay(const struct question *question, const char *relay) {
         return true;
     }
 
-    if (asks_about_counter(facts)) {
+    if (explain_asks_about_counter(facts)) {
         struct name_parts name;
         struct slotshare_explanation why;
         (void)name_split_counter(facts->target.counter, &name);
         find_limits(question, (struct slotshare_connection){name.connection.binding, relay, relay},
                     &why);
-        return has_counter(&why, facts->target.counter);
+        return explanation_has_counter(&why, facts->target.counter);
     }
     if (!has_receiver(facts)) {
         return true;
     }
 
-    /* Without brackets, the problem names an MX host of the relay. */
+    /* If Postfix has the relay without brackets, the problem names one of the relay's MX hosts,
+     * so the names cannot be compared. */
     struct relay route;
-    query_postfix_route(facts->connection.domain, "", &route);
+    query_postfix_route(facts->connection.domain, /* sender = */ "", &route);
     return *route.name != '\0' && (!route.is_host || strcmp(route.name, relay) == 0);
 }
 
@@ -373,7 +409,7 @@ static bool is_for_other_domain(const struct question *question) {
     return true;
 }
 
-/* ---- the choice ---- */
+/* ---- selecting the problems and the failing row ---- */
 
 static bool has_quota(const struct findings *facts) {
     for (uint32_t i = 0; i < facts->why.count; i++) {
@@ -403,12 +439,12 @@ static bool has_schedule(const struct findings *facts) {
     return false;
 }
 
-static bool is_closed(const struct findings *facts) {
+static bool decisive_limit_is_closed(const struct findings *facts) {
     const struct slotshare_limit *limit = explain_decisive_limit(facts);
     return limit->limit == 0 && !limit->observed;
 }
 
-static bool concerns(const struct question *question, const struct problem *problem) {
+static bool problem_concerns_mail(const struct question *question, const struct problem *problem) {
     switch (problem->mail) {
     case PROBLEM_MAIL_ALL:
         return true;
@@ -417,7 +453,7 @@ static bool concerns(const struct question *question, const struct problem *prob
     case PROBLEM_MAIL_OF_QUOTAS:
         return has_quota(question->facts);
     case PROBLEM_MAIL_OF_CLOSED_LIMITS:
-        return is_closed(question->facts);
+        return decisive_limit_is_closed(question->facts);
     case PROBLEM_MAIL_OF_SCHEDULES:
         return has_schedule(question->facts);
     case PROBLEM_MAIL_TO_RECEIVER:
@@ -446,11 +482,13 @@ enum relation {
     RELATIONS
 };
 
-/* The table adds up all source addresses, and all senders, so such a sum is not exclusive to one of
- * them. */
+/* Return how a row relates to the mail in question. A row can be the sum of all source
+ * addresses, or of all senders. Such a sum is not exclusive if the question is about only one
+ * of them. */
 static enum relation relation_of_row(const struct question *question, const json_t *row) {
-    const char *name = field_text(row, "name");
-    enum relation relation = has_part_of_mail(question, name) ? EXCLUSIVE : OF_OTHER_MAIL;
+    const char *row_name = field_text(row, "name");
+    enum relation relation =
+        counter_has_part_of_mail(question, row_name) ? EXCLUSIVE : OF_OTHER_MAIL;
 
     const char *counter;
     json_t *is_exclusive;
@@ -459,9 +497,9 @@ static enum relation relation_of_row(const struct question *question, const json
             continue;
         }
 
-        char exact[SLOTSHARE_COUNTER_MAX + 1];
-        mail_row_name(counter, exact);
-        const bool is_sum = strcmp(exact, name) != 0 &&
+        char name_of_own_row[SLOTSHARE_COUNTER_MAX + 1];
+        mail_row_name(counter, name_of_own_row);
+        const bool is_sum = strcmp(name_of_own_row, row_name) != 0 &&
                             (*question->from.address != '\0' || counter_is_of_sender(counter));
         if (json_is_true(is_exclusive) && !is_sum) {
             return EXCLUSIVE;
@@ -473,18 +511,22 @@ static enum relation relation_of_row(const struct question *question, const json
     return relation;
 }
 
+/* Return whether a problem is at least a warning, and is about a receiver of other mail. */
 static bool is_alarm_of_other_receiver(const struct question *question,
-                                       const struct problem_list *all, size_t index) {
-    const struct problem *problem = &all->row[index];
+                                       const struct problem_list *all_problems, size_t index) {
+    const struct problem *problem = &all_problems->row[index];
     return problem_is_of_receiver(problem) && problem->level > PROBLEM_NOTE &&
-           !concerns(question, problem);
+           !problem_concerns_mail(question, problem);
 }
 
-/* Mail is in the row of its tightest limit, which can be any of its limits. The failures of a row
- * that other mail shares count only if nothing shows whose they are. */
-static void find_failing_row(const struct question *question, const struct problem_list *all,
-                             struct findings *facts) {
+/* Set facts->failing to the row that best shows the failed attempts of this mail. Mail is in
+ * the row of its tightest limit, which can be any of its limits. Prefer an exclusive row. Use a
+ * shared one only if nothing suggests that its failures are those of other mail. */
+static void find_failing_row(const struct question *question,
+                             const struct problem_list *all_problems, struct findings *facts) {
     const json_t *worst[RELATIONS] = {NULL};
+
+    /* For each relation, find the row with the highest percentage of failed attempts. */
     size_t i;
     const json_t *row;
     json_array_foreach(json_object_get(facts->snapshot.mail, "limits"), i, row) {
@@ -503,8 +545,8 @@ static void find_failing_row(const struct question *question, const struct probl
     bool is_fault_of_others = explain_failed_percent(worst[OF_OTHER_MAIL]) > 0 &&
                               json_equal(json_object_get(worst[OF_OTHER_MAIL], "last_reply"),
                                          json_object_get(worst[SHARED], "last_reply"));
-    for (i = 0; i < all->count; i++) {
-        if (is_alarm_of_other_receiver(question, all, i)) {
+    for (i = 0; i < all_problems->count; i++) {
+        if (is_alarm_of_other_receiver(question, all_problems, i)) {
             is_fault_of_others = true;
         }
     }
@@ -517,20 +559,24 @@ static void find_failing_row(const struct question *question, const struct probl
 }
 
 void explain_select_problems(const struct limits *limits, const char *identity,
-                             const struct problem_list *all, struct findings *facts) {
-    struct question question = {limits, facts, identity_split(identity), json_object()};
+                             const struct problem_list *all_problems, struct findings *facts) {
+    struct question question = {.limits = limits,
+                                .facts = facts,
+                                .from = identity_split(identity),
+                                .counters = json_object()};
     struct name_parts name;
     if (name_split_counter(facts->target.text, &name)) {
         question.from = identity_split(name.connection.binding);
     }
-    find_counters(&question, all);
+    find_counters(&question, all_problems);
 
-    problem_list_init(&facts->problems, all->node);
-    for (const struct problem *row = all->row; row < all->row + all->count; row++) {
-        if (concerns(&question, row)) {
+    problem_list_init(&facts->problems, all_problems->node);
+    for (const struct problem *row = all_problems->row;
+         row < all_problems->row + all_problems->count; row++) {
+        if (problem_concerns_mail(&question, row)) {
             facts->problems.row[facts->problems.count++] = *row;
         }
     }
-    find_failing_row(&question, all, facts);
+    find_failing_row(&question, all_problems, facts);
     json_decref(question.counters);
 }

@@ -13,11 +13,11 @@
 
 /**
  * Set facts->problems, `failing` and `failing_is_shared`.
- * @param identity  the binding, address and sender that the options name
- * @param all       the list of `status`
+ * @param identity      the binding, address and sender that the options name
+ * @param all_problems  all that `slotshare status` lists
  */
 void explain_select_problems(const struct limits *limits, const char *identity,
-                             const struct problem_list *all, struct findings *facts);
+                             const struct problem_list *all_problems, struct findings *facts);
 
 /** Return whether the explained mail goes to this host, domain or relay, as a problem names it. */
 bool explain_goes_to(const struct findings *facts, const char *receiver);
@@ -26,5 +26,5 @@ bool explain_goes_to(const struct findings *facts, const char *receiver);
 bool explain_is_about_limit(const struct findings *facts, const struct slotshare_limit *limit,
                             const char *about);
 
-/** Return the share of a row's recent attempts that delivered nothing. */
+/** Return the percentage of a row's recent attempts that delivered nothing. */
 int64_t explain_failed_percent(const json_t *row);

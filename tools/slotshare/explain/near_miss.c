@@ -1,13 +1,22 @@
 /* SPDX-License-Identifier: MIT */
-/* slotshare explain: name a limit that does not apply, although it was probably meant to. */
+/*
+ * slotshare explain: name a limit that does not apply to the receiver, although it was probably
+ * meant to. These mistakes in a configuration are recognised:
+ *
+ *   - the limit has the pattern "*.example.com", which does not match example.com itself
+ *   - it lists the recipients' domain as an MX host
+ *   - it lists an MX host as a domain
+ *
+ * Only the first such limit is named, and none from the list of providers. A `part` is
+ * PART_DOMAIN or PART_HOST, and says which of a section's names is compared.
+ */
 #include <string.h>
 
 #include "conf/base/parser.h"
 #include "tools/slotshare/explain/explain.h"
 
-enum { DOMAIN = 1, HOST }; /* the parts of section_matches_name() */
-
-/* Return whether a limit selects by this part, and matches this name. */
+/* Return whether a limit lists this name. A section that matches NULL has no names for this
+ * part: it covers every name, but lists none. */
 static bool lists_name(const struct conf *conf, const struct conf_limit *limit, int part,
                        const char *name) {
     return *name != '\0' && !section_matches_name(conf, limit, part, NULL) &&
@@ -17,12 +26,13 @@ static bool lists_name(const struct conf *conf, const struct conf_limit *limit, 
 /* Return whether a limit has "*.NAME", but not NAME. */
 static bool lists_only_subdomains(const struct conf *conf, const struct conf_limit *limit, int part,
                                   const char *name) {
-    char pattern[SLOTSHARE_DOMAIN_MAX + 3];
+    char pattern[SLOTSHARE_DOMAIN_MAX + sizeof "*."];
     (void)snprintf(pattern, sizeof pattern, "*.%s", name);
     return *name != '\0' && lists_name(conf, limit, part, pattern) &&
            !lists_name(conf, limit, part, name);
 }
 
+/* Return whether a limit lists `host`, or any other MX host of the target, for this part. */
 static bool lists_an_mx_host(const struct findings *facts, const struct conf_limit *limit, int part,
                              const char *host) {
     for (size_t i = 0; i < facts->target.mx.count; i++) {
@@ -42,22 +52,22 @@ static const char *find_mistake(const struct findings *facts, const struct conf_
         return NULL; /* it leaves names out on purpose */
     }
 
-    if (*host != '\0' && !lists_an_mx_host(facts, limit, HOST, host)) {
-        if (lists_only_subdomains(conf, limit, HOST, host)) {
+    if (*host != '\0' && !lists_an_mx_host(facts, limit, PART_HOST, host)) {
+        if (lists_only_subdomains(conf, limit, PART_HOST, host)) {
             return "its pattern matches only names below this MX host";
         }
-        if (lists_name(conf, limit, HOST, domain) ||
-            lists_only_subdomains(conf, limit, HOST, domain)) {
+        if (lists_name(conf, limit, PART_HOST, domain) ||
+            lists_only_subdomains(conf, limit, PART_HOST, domain)) {
             return "it has this domain as an MX host, but a domain belongs under 'domains' or in "
                    "[domain]";
         }
     }
 
-    if (*domain != '\0' && !lists_name(conf, limit, DOMAIN, domain)) {
-        if (lists_only_subdomains(conf, limit, DOMAIN, domain)) {
+    if (*domain != '\0' && !lists_name(conf, limit, PART_DOMAIN, domain)) {
+        if (lists_only_subdomains(conf, limit, PART_DOMAIN, domain)) {
             return "its pattern matches only subdomains of this domain";
         }
-        if (lists_an_mx_host(facts, limit, DOMAIN, host)) {
+        if (lists_an_mx_host(facts, limit, PART_DOMAIN, host)) {
             return "it has the MX host as a domain, but an MX host belongs under 'hosts' or in "
                    "[host]";
         }
@@ -69,7 +79,7 @@ void explain_write_near_miss(FILE *line, const struct findings *facts) {
     char domain[SLOTSHARE_DOMAIN_MAX + 1] = "";
     char host[SLOTSHARE_DOMAIN_MAX + 1] = "";
 
-    if (facts->conf == NULL || facts->target.counter[0] != '\0') {
+    if (facts->conf == NULL || explain_asks_about_counter(facts)) {
         return;
     }
     if (name_normalize_domain(facts->connection.domain, domain, SLOTSHARE_DOMAIN_MAX) < 0 ||

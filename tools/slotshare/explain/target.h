@@ -12,19 +12,20 @@
 
 struct target {
     const char *text; /**< the operand, as it was typed */
-    /* The connection to explain: of all MX hosts and bindings, the one that waits, or that is next
-     * to its limit. */
+    /* The connection to explain. Of all MX hosts and bindings, it is the one whose mail waits, or
+     * else the one that is closest to its limit. */
     char binding[SLOTSHARE_BINDING_MAX + 1];
     char domain[SLOTSHARE_DOMAIN_MAX + 1];
     char host[SLOTSHARE_DOMAIN_MAX + 1];
     struct mx_list mx;  /**< the domain's MX hosts; if there are none, see `status` */
-    size_t full;        /**< MX hosts to which this binding gets no slot now */
+    size_t full;        /**< the number of MX hosts to which this binding gets no slot now */
     int status;         /**< EX_TEMPFAIL: no name server answers, so limits by host are left out */
     struct relay relay; /**< the mail server's relay */
     bool is_relayed;    /**< the connection is to the relay, certainly or probably */
+    /** The queued mail by which the binding was chosen (waiting.h). */
     struct {
-        char row[SLOTSHARE_COUNTER_MAX + 1]; /**< has a binding's queued mail; "": none */
-        int64_t queued;                      /**< 0: that mail seems to be for other receivers */
+        char row[SLOTSHARE_COUNTER_MAX + 1]; /**< its row in the table of mail; "": none */
+        int64_t queued;  /**< its messages; 0: they seem to be for other receivers */
         bool is_assumed; /**< nothing shows that the domain's mail has that binding */
     } waiting;
     /** The counter to explain, if the text does not name a connection. */
@@ -33,8 +34,8 @@ struct target {
     char other[SLOTSHARE_COUNTER_MAX + 1];
 };
 
-/** Does the name consist of parts of which one is this text, or has it as its name? A counter is
- * named "part:name,part:name". */
+/** Return whether the text is the whole name of a counter, or the value of one of its parts. For
+ * example, "limit:each,sender:bob" has "each" and "bob". */
 bool counter_name_has_part(const char *counter, const char *text);
 
 /**

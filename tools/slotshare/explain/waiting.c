@@ -1,20 +1,33 @@
 /* SPDX-License-Identifier: MIT */
-/* slotshare explain: infer from the table of mail which binding and which route a domain's waiting
- * mail takes. */
+/*
+ * slotshare explain: infer which binding and which route a domain's waiting mail takes.
+ *
+ * Only the mail server knows that, but the table of mail (shm/monitor/mail/table.h) has a *row*
+ * for each limit, with its queued mail. So this file explains the target's connection with each
+ * candidate binding. If a binding adds a row with a queue to those that the connection has
+ * without any binding, the waiting mail probably uses that binding.
+ *
+ * A set of rows is a JSON object that maps their names to them. A set of bindings is a JSON
+ * object of which only the keys matter. A key that begins with ADDRESS_MARK is a source
+ * address.
+ */
 #include "tools/slotshare/explain/waiting.h"
 
 #include "conf/base/sender.h"
 #include "shm/monitor/mail/table.h"
 #include "tools/slotshare/limit_source.h"
 
-/* Return the rows of a connection's limits, by their names. */
-static json_t *rows_of(const struct limits *limits, const json_t *table,
-                       struct slotshare_connection to) {
+/* Return the set of rows of a connection's limits, without those of senders. json_decref() it. */
+static json_t *rows_of_connection(const struct limits *limits, const json_t *table,
+                                  struct slotshare_connection to) {
     struct slotshare_explanation why;
     json_t *rows = json_object();
 
-    const bool is_known = limits_explain(limits, &to, "", &why) == SLOTSHARE_OK;
-    for (uint32_t i = 0; is_known && i < why.count; i++) {
+    if (limits_explain(limits, &to, /* counter = */ "", &why) != SLOTSHARE_OK) {
+        return rows;
+    }
+
+    for (uint32_t i = 0; i < why.count; i++) {
         const json_t *row = mail_table_find_row(table, why.counter[i].counter);
         if (row != NULL && !counter_is_of_sender(why.counter[i].counter)) {
             (void)json_object_set(rows, field_text(row, "name"), (json_t *)row);
@@ -23,22 +36,25 @@ static json_t *rows_of(const struct limits *limits, const json_t *table,
     return rows;
 }
 
-/* Return the rows for all MX hosts of the target, or for its one host if it has no list. */
+/* Return the set of rows for all MX hosts of the target, or for its one host if it has no list
+ * of them. json_decref() it. */
 static json_t *rows_of_target(const struct limits *limits, const json_t *table, const char *binding,
                               const struct target *target) {
     struct slotshare_connection to = {binding, target->domain, target->host};
     json_t *rows = json_object();
 
+    /* Without MX hosts, there is one round, for target->host. */
     for (size_t i = 0; i == 0 || i < target->mx.count; i++) {
         to.host = target->mx.count > 0 ? target->mx.host[i].name : target->host;
-        json_t *of_host = rows_of(limits, table, to);
+        json_t *of_host = rows_of_connection(limits, table, to);
         (void)json_object_update(rows, of_host);
         json_decref(of_host);
     }
     return rows;
 }
 
-/* Return the row with the longest queue, but none of `except`; NULL: there is none. */
+/* Return the row with the longest queue; NULL: there is none.
+ * @param except  a set of rows to leave out; can be NULL */
 static const json_t *longest_queue(json_t *rows, const json_t *except) {
     const json_t *longest = NULL;
     const char *name;
@@ -53,7 +69,12 @@ static const json_t *longest_queue(json_t *rows, const json_t *except) {
 }
 
 void waiting_add_bindings_of_file(const struct conf *conf, json_t *bindings) {
-    for (size_t i = 0; conf != NULL && i < conf->limits; i++) {
+    if (conf == NULL) {
+        return;
+    }
+
+    for (size_t i = 0; i < conf->limits; i++) {
+        /* A scope has its binding in its header, and a [limit] has a list of bindings. */
         const struct conf_limit *limit = &conf->limit[i];
         if (limit->scope != SLOTSHARE_SCOPE_LIMIT) {
             (void)json_object_set_new_nocheck(bindings, limit->binding, json_true());
@@ -66,16 +87,19 @@ void waiting_add_bindings_of_file(const struct conf *conf, json_t *bindings) {
     }
 }
 
-/* Each candidate is judged by the longest queue that only its limits have. That queue certainly has
- * the target's mail if its limit names the receiver, or if Postfix's tables name the binding. If
- * the tables are silent or the candidate is a source address, it is assumed to have it, unless the
- * target has a queue without any binding. Of these candidates, the longest queue wins. */
+/* Each candidate binding is judged by the longest queue among the rows that it adds.
+ *
+ * That queue certainly has the target's mail if its limit names the receiver, or if the binding
+ * is the transport that Postfix's tables have for the target. It possibly has it if the tables
+ * name no transport, or if the candidate is a source address. A possible queue is assumed to be
+ * the target's, unless the target has a queue without any binding. The longest certain or
+ * assumed queue wins. */
 void waiting_choose_bindings(const struct limits *limits, const json_t *table,
                              const struct conf *conf, json_t *bindings, struct target *target) {
     const char *transport = target->relay.transport;
-    json_t *rows_without_binding = rows_of_target(limits, table, "", target);
+    json_t *rows_without_binding = rows_of_target(limits, table, /* binding = */ "", target);
     const bool has_queue_without_binding =
-        field_number(longest_queue(rows_without_binding, NULL), "queued") > 0;
+        field_number(longest_queue(rows_without_binding, /* except = */ NULL), "queued") > 0;
 
     json_t *candidates = json_pack("{s:b}", transport, true);
     (void)json_object_update(candidates, bindings);
@@ -85,12 +109,12 @@ void waiting_choose_bindings(const struct limits *limits, const json_t *table,
     json_t *unused;
     json_object_foreach(candidates, binding, unused) {
         json_t *rows = rows_of_target(limits, table, binding, target);
-        json_t *rows_of_any_receiver = rows_of(
+        json_t *rows_of_any_receiver = rows_of_connection(
             limits, table, (struct slotshare_connection){binding, ANY_RECEIVER, ANY_RECEIVER});
 
         const json_t *row = longest_queue(rows, rows_without_binding);
-        const char *name = field_text(row, "name");
-        const bool is_of_receiver = json_object_get(rows_of_any_receiver, name) == NULL;
+        const char *row_name = field_text(row, "name");
+        const bool is_of_receiver = json_object_get(rows_of_any_receiver, row_name) == NULL;
         json_decref(rows);
         json_decref(rows_of_any_receiver);
         if (field_number(row, "queued") <= target->waiting.queued) {
@@ -100,13 +124,15 @@ void waiting_choose_bindings(const struct limits *limits, const json_t *table,
         const bool is_certain = is_of_receiver || strcmp(binding, transport) == 0;
         const bool is_possible = *transport == '\0' || *binding == *ADDRESS_MARK;
         if (is_certain || (is_possible && !has_queue_without_binding)) {
+            /* This is the best candidate so far. Make it the only binding to try. */
             target->waiting.is_assumed = !is_certain;
             target->waiting.queued = field_number(row, "queued");
-            (void)snprintf(target->waiting.row, sizeof target->waiting.row, "%s", name);
+            (void)snprintf(target->waiting.row, sizeof target->waiting.row, "%s", row_name);
             (void)json_object_clear(bindings);
             (void)json_object_set_new_nocheck(bindings, binding, json_true());
         } else if (target->waiting.queued == 0) {
-            (void)snprintf(target->waiting.row, sizeof target->waiting.row, "%s", name);
+            /* The queue seems to be for other receivers. Note it, but do not try its binding. */
+            (void)snprintf(target->waiting.row, sizeof target->waiting.row, "%s", row_name);
             (void)json_object_del(bindings, binding);
         }
     }
@@ -117,8 +143,8 @@ void waiting_choose_bindings(const struct limits *limits, const json_t *table,
 
 bool waiting_takes_relay(const struct limits *limits, const json_t *table,
                          const struct target *target, const struct target *relay) {
-    json_t *direct = rows_of_target(limits, table, "", target);
-    json_t *relayed = rows_of_target(limits, table, "", relay);
+    json_t *direct = rows_of_target(limits, table, /* binding = */ "", target);
+    json_t *relayed = rows_of_target(limits, table, /* binding = */ "", relay);
     const bool has_direct_mail = longest_queue(direct, relayed) != NULL;
 
     json_decref(relayed);
