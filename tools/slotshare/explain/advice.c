@@ -1,6 +1,17 @@
 /* SPDX-License-Identifier: MIT */
-/* slotshare explain: choose the command that helps against a full limit, and write it with its
- * options. */
+/*
+ * slotshare explain: choose the command that helps against a full limit, and write it with its
+ * options. The first case that applies is chosen:
+ *
+ *   - this host is drained: `slotshare resume`
+ *   - the cause lies in the bridge or the cluster: `slotshare status`
+ *   - an override keeps the limit low: `slotshare override clear`
+ *   - the limit is in use: `slotshare override set`, if a higher limit can help
+ *   - a quota is only assumed to be used up: the command that enters its real usage
+ *
+ * A quota is a rate limit whose window is longer than CONF_SECONDS_STORED. In the text, "\n"
+ * begins a clause and "\t" precedes a command (explain.h).
+ */
 #include "tools/slotshare/explain/advice.h"
 
 #include "conf/base/sender.h"
@@ -14,22 +25,26 @@ void explain_write_segment_options(FILE *line, const struct findings *facts) {
 }
 
 /* Write the options of slotshare override that name a limit.
- * @param names_counter  name only its counter, and not the whole section */
+ * @param names_counter  name only the limit's counter, and not its whole section */
 static void write_override_options(FILE *line, const struct findings *facts,
                                    const struct slotshare_limit *limit, bool names_counter) {
     struct name_parts name;
     const struct slotshare_detail *detail = explain_details_of_limit(facts, limit);
-    struct slotshare_section section = {detail->section.binding, detail->section.domain,
-                                        detail->section.host, .limit = detail->section.limit};
+    struct slotshare_section section = {.binding = detail->section.binding,
+                                        .domain = detail->section.domain,
+                                        .host = detail->section.host,
+                                        .limit = detail->section.limit};
 
     if (names_counter && name_split_counter(limit->counter, &name)) {
-        section = (struct slotshare_section){name.connection.binding, name.connection.domain,
-                                             name.connection.host, .limit = name.limit};
+        section = (struct slotshare_section){.binding = name.connection.binding,
+                                             .domain = name.connection.domain,
+                                             .host = name.connection.host,
+                                             .limit = name.limit};
     } else if (limit->scope == SLOTSHARE_SCOPE_GLOBAL) {
         suggested_command_write_option(line, "scope", "global");
     }
 
-    if (limit->seconds != 0) {
+    if (explain_is_rate_limit(limit)) {
         section.rate = name_option[name_find_limit_option(limit->option)].unit;
     }
     suggested_command_write_section(line, &section);
@@ -40,7 +55,7 @@ static void write_override_options(FILE *line, const struct findings *facts,
  * present one. */
 static bool counter_can_be_raised_alone(const struct slotshare_limit *limit) {
     struct conf_override override = {.scope = SLOTSHARE_SCOPE_NONE};
-    if (limit->seconds != 0 || limit->scope == SLOTSHARE_SCOPE_LIMIT) {
+    if (explain_is_rate_limit(limit) || limit->scope == SLOTSHARE_SCOPE_LIMIT) {
         return false;
     }
     if (!conf_override_set_counter(&override, limit->counter)) {
@@ -49,6 +64,8 @@ static bool counter_can_be_raised_alone(const struct slotshare_limit *limit) {
     if (override.scope == SLOTSHARE_SCOPE_NONE || override.scope == SLOTSHARE_SCOPE_GLOBAL) {
         return false;
     }
+
+    /* The scopes are numbered in their order of precedence. */
     return override.scope <= limit->scope && !name_is_pattern(override.name);
 }
 
@@ -85,14 +102,16 @@ static void write_command_to_stop_sender(FILE *line, const struct findings *fact
  * connections to a receiver that hangs would hang, too. */
 static bool connections_deliver_nothing(const struct findings *facts,
                                         const struct slotshare_limit *limit) {
-    enum { DELIVERY_MS = 20000 };
+    enum { LONG_WAIT_MS = 20000 };
     const json_t *row = mail_table_find_row(facts->snapshot.mail, limit->counter);
 
-    const bool has_connections = limit->seconds == 0 && limit->in_use > 0;
-    return has_connections && field_number(row, "oldest_ms") >= DELIVERY_MS &&
+    const bool has_connections = !explain_is_rate_limit(limit) && limit->in_use > 0;
+    return has_connections && field_number(row, "oldest_ms") >= LONG_WAIT_MS &&
            field_number(row, "sent_per_minute") == 0;
 }
 
+/* Write the command that raises a limit. If an override cannot help, write where to look
+ * instead. */
 static void write_command_to_raise_limit(FILE *line, const struct findings *facts,
                                          const struct slotshare_limit *limit) {
     if (connections_deliver_nothing(facts, limit)) {
@@ -115,7 +134,7 @@ static void write_command_to_raise_limit(FILE *line, const struct findings *fact
 }
 
 static bool limit_refuses_nothing(const struct slotshare_limit *limit) {
-    return limit->limit < 0 || (limit->seconds == 0 && limit->in_use < limit->share);
+    return limit->limit < 0 || (!explain_is_rate_limit(limit) && limit->in_use < limit->share);
 }
 
 /* Return whether the cause is a state of the bridge or the cluster, which `status` explains. */
@@ -130,13 +149,15 @@ static bool cause_is_in_status(const struct findings *facts, const struct slotsh
     return !override_is_in_force(override, limit);
 }
 
-/* Neither the override of one counter nor a limit of one node needs the other members. */
+/* Return whether all members must agree on a new configuration to raise this limit. That is not
+ * needed for the override of one counter, nor for a limit of one node. */
 static bool raise_needs_commit(const struct slotshare_limit *limit, const json_t *override) {
     return json_object_get(override, "counter") == NULL && !limit_is_per_node(limit);
 }
 
-static bool override_is_no_raise(const struct findings *facts, const struct slotshare_limit *limit,
-                                 const json_t *override) {
+/* Return whether there is an override, and the limit would be at least as high without it. */
+static bool override_does_not_raise(const struct findings *facts,
+                                    const struct slotshare_limit *limit, const json_t *override) {
     return override != NULL &&
            !limit_is_lower(limit_without_override(facts, limit, override), limit->limit);
 }
@@ -151,14 +172,20 @@ static void write_command_to_clear_override(FILE *line, const struct findings *f
     explain_write_segment_options(line, facts);
 }
 
-/* Return whether this is a single host's quota that stays closed for a known time. Call it only if
- * nothing is in use, so that the cause is usage that the host does not know. */
+/* A higher limit does not help a rate limit that refuses although nothing of it is used. */
+static bool higher_limit_can_help(const struct slotshare_limit *limit) {
+    return !explain_is_rate_limit(limit) || limit->in_use > 0;
+}
+
+/* Return whether this is a quota of a single host that stays closed for a known time. Call this
+ * only if nothing of it is in use: the cause is then earlier usage that the host does not know. */
 static bool quota_is_assumed_used(const struct findings *facts,
                                   const struct slotshare_limit *limit) {
+    enum { NOTICEABLE_WAIT_MS = 1000 };
     if (facts->why.clustered || limit->seconds <= CONF_SECONDS_STORED || limit->limit <= 0) {
         return false;
     }
-    return limit->retry_ms > 1000 && limit->retry_ms < RETRY_MS_UNKNOWN;
+    return limit->retry_ms > NOTICEABLE_WAIT_MS && limit->retry_ms < RETRY_MS_UNKNOWN;
 }
 
 void explain_write_suggested_command(FILE *line, const struct findings *facts,
@@ -180,9 +207,9 @@ void explain_write_suggested_command(FILE *line, const struct findings *facts,
     } else if (files_differ != NULL && raise_needs_commit(limit, override)) {
         fprintf(line, "\nno limit can rise while %s:\tslotshare status", files_differ->what);
         explain_write_segment_options(line, facts);
-    } else if (override_is_no_raise(facts, limit, override)) {
+    } else if (override_does_not_raise(facts, limit, override)) {
         write_command_to_clear_override(line, facts, limit, override);
-    } else if (limit->seconds == 0 || limit->in_use > 0) { /* else, a higher one would not help */
+    } else if (higher_limit_can_help(limit)) {
         write_command_to_raise_limit(line, facts, limit);
     } else if (quota_is_assumed_used(facts, limit)) {
         fputs("\nif you know how much is used:\t", line);

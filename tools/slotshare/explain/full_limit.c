@@ -1,5 +1,14 @@
 /* SPDX-License-Identifier: MIT */
-/* slotshare explain: put into words why the decisive limit refuses mail, and who holds its slots.
+/*
+ * slotshare explain: put into words why the decisive limit refuses mail, and who holds its
+ * slots. An example:
+ *
+ *   mail WAITS: [limit "google"] is full: 5 of 5 in use (mta1 3, mta2 2, mta3 down)
+ *
+ * A limit counts open connections, unless it is a rate limit. Its fields `limit`
+ * and `cluster_in_use` are figures of the whole cluster, and `share` and `in_use` are those of
+ * this host. The snapshot has no other counter than the decisive one. explain.h describes the
+ * control characters in the text.
  */
 #include "tools/slotshare/explain/full_limit.h"
 
@@ -11,7 +20,7 @@
 #include "tools/slotshare/explain/overrides.h"
 #include "tools/slotshare/quota_breakdown.h"
 
-enum { HOLDERS_NAMED = 4 };
+enum { HOLDERS_NAMED = 4 }; /* any further holders are "others" */
 
 /* ---- the holders of slots: nodes, or on a single host commands ---- */
 
@@ -20,15 +29,21 @@ struct holder {
     int slots;
 };
 
-static int compare_by_slots_held(const void *left, const void *right) {
+static int compare_most_slots_first(const void *left, const void *right) {
     const struct holder *a = left;
     const struct holder *b = right;
     return (a->slots < b->slots) - (a->slots > b->slots);
 }
 
+/* Add slots to the holder of this name, which is appended if it is new. Holders without slots
+ * are left out, and so are those for which the list has no room. */
 static void add_slots_to_holder(struct holder holder[CONF_MEMBERS_MAX], const char *name,
                                 int slots) {
-    for (size_t i = 0; slots > 0 && i < CONF_MEMBERS_MAX; i++) {
+    if (slots <= 0) {
+        return;
+    }
+
+    for (size_t i = 0; i < CONF_MEMBERS_MAX; i++) {
         if (holder[i].name == NULL || strcmp(holder[i].name, name) == 0) {
             holder[i].name = name;
             holder[i].slots += slots;
@@ -37,7 +52,9 @@ static void add_slots_to_holder(struct holder holder[CONF_MEMBERS_MAX], const ch
     }
 }
 
-/* The kernel keeps only 15 bytes of a program's name. */
+/* Return the name to show for a process. The kernel keeps only 15 bytes of a command, so
+ * restore the names of our own services. The short form names Postfix, for which the watcher
+ * holds slots. */
 static const char *name_of_program(const char *command, bool is_brief) {
     if (strcmp(command, "slotshare-watch") == 0) {
         return is_brief ? "Postfix" : "slotshare-watcher";
@@ -55,13 +72,15 @@ static void count_slots_by_holder(const struct findings *facts,
                             (int)field_number(snapshot->node[i], "in_use"));
     }
     for (size_t i = 0; snapshot->nodes == 0 && i < snapshot->slots; i++) {
-        add_slots_to_holder(holder, name_of_program(snapshot->slot[i].command, facts->brief), 1);
+        add_slots_to_holder(holder, name_of_program(snapshot->slot[i].command, facts->brief),
+                            /* slots = */ 1);
     }
-    qsort(holder, CONF_MEMBERS_MAX, sizeof *holder, compare_by_slots_held);
+    qsort(holder, CONF_MEMBERS_MAX, sizeof *holder, compare_most_slots_first);
 }
 
-/* @param state          of the node, as this host's bridge sees it
- * @param cluster_state  as the status file has it; "": unknown */
+/* Return the words for a node that this host cannot reach.
+ * @param state  the node's state, as this host's bridge sees it
+ * @param cluster_state  its state in the status file, which is the cluster's view; "": unknown */
 static const char *describe_unreachable_node(const char *state, const char *cluster_state) {
     if (*cluster_state == '\0') {
         return state;
@@ -69,7 +88,6 @@ static const char *describe_unreachable_node(const char *state, const char *clus
     return strcmp(cluster_state, "down") == 0 ? "down" : "behind a cut link";
 }
 
-/* Write e.g. " (mta1 3, mta2 2, mta3 down)", or nothing if the list is empty. */
 void explain_write_slot_holders(FILE *line, const struct findings *facts) {
     const struct snapshot *snapshot = &facts->snapshot;
     struct holder holder[CONF_MEMBERS_MAX] = {{0}};
@@ -103,12 +121,12 @@ static bool share_is_used_up(const struct slotshare_limit *limit) {
     return limit->in_use > 0 && limit->in_use >= limit->share;
 }
 
-/* Return whether this is an exhausted rate limit of which it is known when it admits the message.
- */
+/* Return whether this is an exhausted rate limit, and it is known when it will admit the
+ * message. */
 static bool has_retry_time(const struct findings *facts, const struct slotshare_limit *limit,
                            const struct slotshare_detail *detail) {
     const bool counts_as_one = detail->unit != SLOTSHARE_UNIT_RECIPIENTS || facts->recipients <= 1;
-    if (limit->seconds == 0 || limit->limit <= 0 || !counts_as_one) {
+    if (!explain_is_rate_limit(limit) || limit->limit <= 0 || !counts_as_one) {
         return false;
     }
     if (limit->retry_ms == 0 || limit->retry_ms >= RETRY_MS_UNKNOWN) {
@@ -123,7 +141,7 @@ static bool is_limited_to_reserve(const struct findings *facts,
     if (!facts->why.clustered || facts->why.session) {
         return false;
     }
-    return limit->seconds == 0 && limit->limit > 0 && !limit_is_per_node(limit);
+    return !explain_is_rate_limit(limit) && limit->limit > 0 && !limit_is_per_node(limit);
 }
 
 void explain_format_reason(const struct findings *facts, char *out, size_t size) {
@@ -170,8 +188,9 @@ static void write_slots_kept_for_down_nodes(FILE *line, const struct findings *f
     fputs(limit_is_per_node(limit) ? "" : kept, line);
 }
 
-/* @param stat          of the decisive counter; NULL: it does not exist
- * @param wait_problem  the problem that mail waits for this limit; NULL: none */
+/* Return whether any mail waits now, as opposed to mail that would wait if it arrived.
+ * @param stat  the figures of the decisive counter; NULL: that counter does not exist
+ * @param wait_problem  the problem which reports that mail waits for this limit; NULL: none */
 static bool mail_is_waiting(const struct findings *facts, const struct slotshare_limit *limit,
                             const struct slotshare_counter_stat *stat,
                             const struct problem *wait_problem) {
@@ -182,11 +201,12 @@ static bool mail_is_waiting(const struct findings *facts, const struct slotshare
 }
 
 static bool all_connections_are_in_use(const struct slotshare_limit *limit) {
-    return limit->seconds == 0 && limit->limit > 0 && limit->cluster_in_use >= limit->limit;
+    return !explain_is_rate_limit(limit) && limit->limit > 0 &&
+           limit->cluster_in_use >= limit->limit;
 }
 
 static bool rate_has_no_share_here(const struct slotshare_limit *limit) {
-    return limit->seconds != 0 && limit->retry_ms == UINT64_MAX && limit->share == 0;
+    return explain_is_rate_limit(limit) && limit->retry_ms == UINT64_MAX && limit->share == 0;
 }
 
 static void write_when_rate_admits(FILE *line, const struct slotshare_limit *limit) {
@@ -202,7 +222,8 @@ void explain_write_why_mail_waits(FILE *line, const struct findings *facts) {
         facts->snapshot.counters > 0 ? &facts->snapshot.counter[0].stat : NULL;
     const bool is_drained = facts->snapshot.segment.stat.drained != 0;
     const struct slotshare_detail *detail = explain_details_of_limit(facts, limit);
-    bool mentions_priority = limit->limit > 0 && (detail->flags & SLOTSHARE_DETAIL_GOES_FIRST) != 0;
+    bool adds_priority_clause =
+        limit->limit > 0 && (detail->flags & SLOTSHARE_DETAIL_GOES_FIRST) != 0;
     const struct problem *wait_problem =
         problem_list_find(&facts->problems, PROBLEM_WAITS, NULL, limit->counter);
 
@@ -213,6 +234,7 @@ void explain_write_why_mail_waits(FILE *line, const struct findings *facts) {
         fprintf(line, " for %s", text_duration_ms(stat->longest_wait_ms).text);
     }
 
+    /* The cause follows. The first case that applies is chosen. */
     if (is_drained) {
         fprintf(line, CAUSE "this host is drained, and gets no new slots");
     } else if (detail->cause == SLOTSHARE_CAUSE_HOURS) {
@@ -226,7 +248,7 @@ void explain_write_why_mail_waits(FILE *line, const struct findings *facts) {
         fprintf(line, CAUSE "%s is full: %d of %d in use", explain_name_of_limit(facts, limit),
                 limit->cluster_in_use, limit->limit);
         explain_write_slot_holders(line, facts);
-    } else if (limit->seconds != 0 && share_is_used_up(limit)) {
+    } else if (explain_is_rate_limit(limit) && share_is_used_up(limit)) {
         const char *name = explain_name_of_limit(facts, limit);
         const char *where = limit->cluster_in_use < limit->limit ? " here" : "";
         fprintf(line, CAUSE "%s is used up%s: %d of %d %s within %s", name, where,
@@ -245,10 +267,10 @@ void explain_write_why_mail_waits(FILE *line, const struct findings *facts) {
         fprintf(line, CAUSE "%s: %s", explain_name_of_limit(facts, limit), reason);
         explain_write_slot_holders(line, facts);
         write_slots_kept_for_down_nodes(line, facts, limit);
-        mentions_priority = false; /* the reason has mentioned it */
+        adds_priority_clause = false; /* the reason includes the priority already */
     }
 
-    fputs(mentions_priority ? "\nthis binding goes first" : "", line);
+    fputs(adds_priority_clause ? "\nthis binding goes first" : "", line);
     if (!is_drained) {
         explain_write_override_clause(line, facts, limit);
     }
@@ -258,7 +280,7 @@ void explain_write_why_mail_waits(FILE *line, const struct findings *facts) {
 void explain_write_remedy_for_full_limit(FILE *line, const struct findings *facts) {
     const struct slotshare_limit *limit = explain_decisive_limit(facts);
     if (facts->snapshot.segment.stat.drained) {
-        explain_write_suggested_command(line, facts, limit, NULL);
+        explain_write_suggested_command(line, facts, limit, /* override = */ NULL);
         return;
     }
     if (explain_details_of_limit(facts, limit)->cause == SLOTSHARE_CAUSE_HOURS) {

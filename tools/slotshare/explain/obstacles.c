@@ -1,6 +1,13 @@
 /* SPDX-License-Identifier: MIT */
-/* slotshare explain: choose the problem that best explains why mail does not arrive, and name the
- * others without repeating the answer. */
+/*
+ * slotshare explain: choose the problem that best explains why mail does not arrive, and name
+ * the others without repeating the answer.
+ *
+ * The problems are those entries of `slotshare status` that concern the mail (concern.h). The
+ * *obstacle* is the most serious of them that stops the mail of this host, whatever its limits
+ * say. Each problem has texts for what is wrong, for its cost, and for its *remedy*: advice and
+ * a command. docs/reference/messages.md lists their kinds.
+ */
 #include "tools/slotshare/explain/obstacles.h"
 
 #include <string.h>
@@ -12,20 +19,25 @@ static bool is_kind(const struct problem *problem, const char *kind) {
     return strcmp(problem->kind, kind) == 0;
 }
 
+/* Return whether a problem is of this host, or of the whole cluster. */
 static bool is_of_this_host(const struct findings *facts, const struct problem *problem) {
     return *problem->node == '\0' || strcmp(problem->node, facts->problems.node) == 0;
 }
 
 static bool stops_mail(const struct problem *problem) {
-    return problem->level == PROBLEM_CRITICAL || is_kind(problem, "holder") ||
-           is_kind(problem, "unreachable") || is_kind(problem, "refused") ||
-           is_kind(problem, "blocked") || is_kind(problem, "stuck");
+    if (problem->level == PROBLEM_CRITICAL || is_kind(problem, "holder")) {
+        return true;
+    }
+    if (is_kind(problem, "unreachable") || is_kind(problem, "refused")) {
+        return true;
+    }
+    return is_kind(problem, "blocked") || is_kind(problem, "stuck");
 }
 
 /* Rank problems by their level, and within a level by how much they say about why mail does not
  * arrive. */
 static int rank_of_obstacle(const struct problem *problem) {
-    enum { SYMPTOM, OF_HOST, OF_RECEIVER, RANKS };
+    enum { SYMPTOM, OF_HOST, OF_RECEIVER, RANKS_PER_LEVEL };
 
     int rank = OF_HOST;
     if (problem_is_of_receiver(problem)) {
@@ -33,19 +45,20 @@ static int rank_of_obstacle(const struct problem *problem) {
     } else if (is_kind(problem, "stuck")) {
         rank = SYMPTOM;
     }
-    return RANKS * (int)problem->level + rank;
+    return RANKS_PER_LEVEL * (int)problem->level + rank;
 }
 
 const struct problem *explain_find_obstacle(const struct findings *facts) {
     const struct problem_list *problems = &facts->problems;
     const struct problem *obstacle = NULL;
 
-    for (const struct problem *row = problems->row; row < problems->row + problems->count; row++) {
-        if (!is_of_this_host(facts, row) || !stops_mail(row)) {
+    for (const struct problem *problem = problems->row; problem < problems->row + problems->count;
+         problem++) {
+        if (!is_of_this_host(facts, problem) || !stops_mail(problem)) {
             continue;
         }
-        if (obstacle == NULL || rank_of_obstacle(row) > rank_of_obstacle(obstacle)) {
-            obstacle = row;
+        if (obstacle == NULL || rank_of_obstacle(problem) > rank_of_obstacle(obstacle)) {
+            obstacle = problem;
         }
     }
     return obstacle;
@@ -61,6 +74,7 @@ static void write_text(FILE *line, const char *prefix, const char text[PROBLEM_P
     }
 }
 
+/* Write what is wrong. With `with_cost`, add since when, and what it costs. */
 static void write_cause(FILE *line, const struct problem *problem, bool with_cost) {
     write_text(line, "", problem->what);
     if (with_cost && problem->since != 0) {
@@ -90,7 +104,7 @@ void explain_write_obstacle(FILE *line, const struct findings *facts,
         fputs("if it takes the relay, ", line);
     }
     fprintf(line, "%s" CAUSE, verdict_on_obstacle(obstacle));
-    write_cause(line, obstacle, true);
+    write_cause(line, obstacle, /* with_cost = */ true);
     write_remedy(line, obstacle);
 }
 
@@ -119,13 +133,15 @@ static bool is_already_said(const struct findings *facts, const struct answer_st
     return problem == said->obstacle;
 }
 
-/* A problem that concerns all mail is only named if it is a mere note, or is of another host. */
+/* Return whether a problem is written with its cost. That is so if it is about a limit or a
+ * receiver, or is at least a warning about this host. Any other problem is only named. */
 static bool needs_details(const struct findings *facts, const struct problem *problem) {
     return problem->mail == PROBLEM_MAIL_OF_LIMIT || problem_is_of_receiver(problem) ||
            (problem->level > PROBLEM_NOTE && is_of_this_host(facts, problem));
 }
 
-/* The remedy for waiting mail is to run this very command, and an override needs no remedy. */
+/* Return whether a problem's remedy is worth writing. The remedy for waiting mail would be to
+ * run slotshare explain, and an override needs none. */
 static bool needs_remedy(const struct findings *facts, const struct problem *problem) {
     return needs_details(facts, problem) && !is_kind(problem, PROBLEM_WAITS) &&
            !is_kind(problem, PROBLEM_OVERRIDE);
@@ -137,22 +153,26 @@ void explain_write_other_problems(FILE *line, const struct findings *facts,
     const struct problem *with_remedy = said->obstacle;
 
     /* Only one problem gets its remedy: the obstacle, or else the first that needs one. */
-    for (const struct problem *row = problems->row; row < problems->row + problems->count; row++) {
-        if (with_remedy == NULL && !is_already_said(facts, said, row) && needs_remedy(facts, row)) {
-            with_remedy = row;
+    for (const struct problem *problem = problems->row; problem < problems->row + problems->count;
+         problem++) {
+        if (with_remedy == NULL && !is_already_said(facts, said, problem) &&
+            needs_remedy(facts, problem)) {
+            with_remedy = problem;
             fputs("\nbesides, ", line);
-            write_cause(line, row, true);
-            write_remedy(line, row);
+            write_cause(line, problem, /* with_cost = */ true);
+            write_remedy(line, problem);
         }
     }
 
+    /* Name all the others in one clause. */
     const char *separator = "\nstatus also lists: ";
-    for (const struct problem *row = problems->row; row < problems->row + problems->count; row++) {
-        if (row != with_remedy && !is_already_said(facts, said, row)) {
+    for (const struct problem *problem = problems->row; problem < problems->row + problems->count;
+         problem++) {
+        if (problem != with_remedy && !is_already_said(facts, said, problem)) {
             const bool repeats_cost =
-                with_remedy != NULL && strcmp(row->cost, with_remedy->cost) == 0;
+                with_remedy != NULL && strcmp(problem->cost, with_remedy->cost) == 0;
             fputs(separator, line);
-            write_cause(line, row, needs_details(facts, row) && !repeats_cost);
+            write_cause(line, problem, needs_details(facts, problem) && !repeats_cost);
             separator = "; ";
         }
     }

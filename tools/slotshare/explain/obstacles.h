@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * slotshare explain: write the problems that concern the mail. One of them gets its remedy, so that
- * the answer stays short, and the others are named.
+ * slotshare explain: write the problems that concern the mail. To keep the answer short, only one
+ * of them gets its remedy, and the others are just named.
  */
 #include "tools/slotshare/explain/explain.h"
 
@@ -15,10 +15,10 @@ void explain_write_obstacle(FILE *line, const struct findings *facts,
 
 /** What the answer has said so far. */
 struct answer_state {
-    const struct problem *obstacle;      /**< NULL: none */
-    const struct slotshare_limit *limit; /**< with its override; NULL: none */
-    bool waits;                          /**< that mail waits for that limit */
-    bool pace;
+    const struct problem *obstacle;      /**< the obstacle that it has named; NULL: none */
+    const struct slotshare_limit *limit; /**< the limit that it has described; NULL: none */
+    bool waits;                          /**< it has said that mail waits for `limit` */
+    bool pace;                           /**< the mail has a pace, which it describes */
 };
 
 /** Write the problems that the answer lacks. */

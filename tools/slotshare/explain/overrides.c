@@ -1,6 +1,17 @@
 /* SPDX-License-Identifier: MIT */
-/* slotshare explain: find the overrides of a limit in the list of runtime changes, and describe
- * them. */
+/*
+ * slotshare explain: find the overrides of a limit in the list of runtime changes, and describe
+ * them.
+ *
+ * An override is a JSON object from changes_list(). This file reads the following fields:
+ *
+ *   counter    the one counter that it applies to; absent if it applies to a whole section
+ *   of         its section and option
+ *   limit      the number that it sets; `until` is its end, in seconds since 1970
+ *   user       the operator who has set it, with a `reason`
+ *   lowered    present if a receiver's `reply` has set it instead; `from` is the former limit
+ *   waits_for  present until the cluster has committed it: the members that must still confirm it
+ */
 #include "tools/slotshare/explain/overrides.h"
 
 #include <stdlib.h>
@@ -12,7 +23,7 @@
 #include "conf/ruleset/ruleset.h"
 
 struct override_key {
-    char text[CONF_SECTION_TEXT + 64];
+    char text[CONF_SECTION_TEXT + 64]; /* a section's header, and the name of an option */
 };
 
 /* Return the field `of` that identifies an override of this limit's section. */
@@ -37,21 +48,22 @@ const json_t *explain_next_override_of_limit(const struct findings *facts,
                                              const struct slotshare_limit *limit, size_t *cursor) {
     const json_t *overrides = json_object_get(facts->changes, "overrides");
     const size_t count = json_array_size(overrides);
-    const struct override_key section = override_key_of_limit(limit);
+    const struct override_key own_section = override_key_of_limit(limit);
 
-    /* Until its commit, an override that creates a section applies under the former section. */
+    /* An override can create a section with the names of this counter. Until the cluster commits
+     * it, the limit still has its former section, so look for both. */
     char new_section[CONF_SECTION_TEXT] = "";
     struct conf_override of_counter = {.scope = SLOTSHARE_SCOPE_NONE};
     if (find_section_of_counter(limit, &of_counter)) {
-        of_counter.counter[0] = '\0';
+        of_counter.counter[0] = '\0'; /* name the section, and not the counter */
         (void)conf_override_format_target(&of_counter, new_section);
     }
 
     char escaped_counter[TEXT_ESCAPED(SLOTSHARE_COUNTER_MAX)]; /* as JSON has it */
     text_escape(escaped_counter, sizeof escaped_counter, limit->counter);
 
-    /* The cursor passes over the list twice: for overrides of the counter, and then of its section.
-     */
+    /* The cursor passes over the list twice. From 0 to count - 1, it finds the overrides of the
+     * counter. From count to 2 * count - 1, it finds those of the section. */
     while (*cursor < 2 * count) {
         const bool is_first_pass = *cursor < count;
         const size_t index = is_first_pass ? *cursor : *cursor - count;
@@ -59,13 +71,13 @@ const json_t *explain_next_override_of_limit(const struct findings *facts,
 
         const json_t *override = json_array_get(overrides, index);
         const char *counter = field_text(override, "counter");
-        const char *of = field_text(override, "of");
+        const char *target = field_text(override, "of");
         if (is_first_pass) {
             if (strcmp(counter, escaped_counter) == 0) {
                 return override;
             }
         } else if (*counter == '\0') {
-            if (strcmp(of, section.text) == 0 || strcmp(of, new_section) == 0) {
+            if (strcmp(target, own_section.text) == 0 || strcmp(target, new_section) == 0) {
                 return override;
             }
         }
@@ -73,14 +85,17 @@ const json_t *explain_next_override_of_limit(const struct findings *facts,
     return NULL;
 }
 
-/* Set match->limit to the limit that the scopes have for an option. */
+/* Set match->limit to the limit that a scope, and not a [limit], has for the option of this
+ * counter. */
 static void take_limit_of_scope(const struct ruleset_matches *all, const struct name_parts *name,
                                 struct ruleset_match *match) {
     match->limit = SLOTSHARE_UNLIMITED;
     for (uint32_t i = 0; i < all->count; i++) {
         const bool is_scope_of_option =
             all->match[i].scope != SLOTSHARE_SCOPE_LIMIT && all->match[i].option == name->option;
-        match->limit = is_scope_of_option ? all->match[i].limit : match->limit;
+        if (is_scope_of_option) {
+            match->limit = all->match[i].limit;
+        }
     }
 }
 
@@ -90,16 +105,17 @@ int limit_without_override(const struct findings *facts, const struct slotshare_
     struct name_parts name;
     struct ruleset_match match = {.limit = SLOTSHARE_UNLIMITED};
     struct ruleset rules = {.size = 0};
-    void *block = NULL;
+    void *compiled_rules = NULL;
 
     if (lowered != NULL) {
         return (int)field_number(lowered, "from");
     }
 
-    const bool is_known = facts->conf != NULL && name_split_counter(limit->counter, &name);
-    if (is_known && ruleset_compile(facts->conf, &block, &rules.size) == 0) {
-        struct ruleset_matches all;
-        rules.base = block;
+    /* The segment has the override in its rules, so compile those of the file alone. */
+    const bool can_look_up = facts->conf != NULL && name_split_counter(limit->counter, &name);
+    if (can_look_up && ruleset_compile(facts->conf, &compiled_rules, &rules.size) == 0) {
+        struct ruleset_matches matches;
+        rules.base = compiled_rules;
 
         /* If an override has created the counter's section, use the scope that would apply instead.
          */
@@ -107,13 +123,14 @@ int limit_without_override(const struct findings *facts, const struct slotshare_
             ruleset_resolve_counter(&rules, limit->counter, &match) == SLOTSHARE_OK;
         if (!is_in_file && name.limit == NULL) {
             const bool of_messages = conf_counts_messages(name.option);
-            if (ruleset_resolve(&rules, &facts->connection, of_messages, &all) == SLOTSHARE_OK) {
-                take_limit_of_scope(&all, &name, &match);
+            if (ruleset_resolve(&rules, &facts->connection, of_messages, &matches) ==
+                SLOTSHARE_OK) {
+                take_limit_of_scope(&matches, &name, &match);
             }
         }
     }
 
-    free(block);
+    free(compiled_rules);
     return match.limit;
 }
 
@@ -133,19 +150,24 @@ bool override_is_in_force(const json_t *override, const struct slotshare_limit *
 const json_t *explain_find_override_of_limit(const struct findings *facts,
                                              const struct slotshare_limit *limit) {
     const json_t *chosen = NULL;
-    const json_t *next;
+    size_t cursor = 0;
 
-    for (size_t cursor = 0;
-         (next = explain_next_override_of_limit(facts, limit, &cursor)) != NULL;) {
+    for (;;) {
+        const json_t *next = explain_next_override_of_limit(facts, limit, &cursor);
+        if (next == NULL) {
+            return chosen;
+        }
+
+        /* Keep an override whose number is the limit, unless a later one is pending. */
         if (chosen == NULL || field_number(chosen, "limit") != limit->limit ||
             !override_is_in_force(next, limit)) {
             chosen = next;
         }
     }
-    return chosen;
 }
 
-/* lowered: the receiver's reply that has set the override; NULL: an operator has set it */
+/* Write who has set an override, and why.
+ * @param lowered  the receiver's reply that has set it; NULL: the operator `user` has */
 static void write_author_and_reason(FILE *line, const json_t *override, const json_t *lowered,
                                     const char *user) {
     const char *reason;
@@ -187,6 +209,7 @@ void explain_write_override_clause(FILE *line, const struct findings *facts,
                 text_format_limit(new_limit).text);
     }
 
+    /* The override of one counter can apply to a single binding, sender or source address. */
     struct name_parts name;
     if (name_split_counter(field_text(override, "counter"), &name) &&
         name.connection.binding != NULL) {
