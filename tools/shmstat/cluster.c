@@ -1,7 +1,12 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Ask this host's bridge, over its admin socket, for what the segment does not have: the usage of
- * the other members, recent log events, and connections without a slot.
+ * Ask this host's bridge, over its admin socket, for what the segment does not have. Each
+ * request and each answer is a JSON object. These commands are used:
+ *
+ *   from    the counters of another member, for --from. They replace this host's in the snapshot.
+ *   nodes   what each member holds, and what the cluster waits for
+ *   events  the recent entries of the bridge's log
+ *   status  only for its list of connections that have no slot
  */
 #include "conf/base/array.h"
 #include "shm/monitor/bridge_reply.h"
@@ -13,14 +18,20 @@
 #include <string.h>
 #include <unistd.h>
 
-/* @return NULL: error says why, and *result whether the bridge has refused. */
+/* The values of a counter's figures that are not known, for signed and for unsigned fields. */
+enum { FIGURE_UNKNOWN = -1 };
+#define TOTAL_UNKNOWN UINT64_MAX
+
+/* Send a request to the bridge, and set *result.
+ * @return the answer, which the caller owns; NULL: there is none or the bridge has refused, and
+ *     `error` says why */
 static json_t *query_bridge(const struct settings *settings, json_t *question,
                             enum bridge_result *result, char *error, size_t size) {
     char path[BRIDGE_PATH_MAX];
     json_t *answer = NULL;
 
     bridge_socket_path(path, settings->name, settings->directory);
-    *result = bridge_ask(path, question, settings->patience_ms, &answer, error, size);
+    *result = bridge_ask(path, question, settings->bridge_timeout_ms, &answer, error, size);
     if (*result == BRIDGE_REFUSED) {
         const char *why = json_string_value(json_array_get(json_object_get(answer, "errors"), 0));
         snprintf(error, size, "%s", why != NULL ? why : "refused by the bridge");
@@ -36,10 +47,10 @@ static int compare_by_counter_name(const void *left, const void *right) {
     return strcmp(a->stat.name, b->stat.name);
 }
 
-/* @return -1: the number is out of range */
+/* Return a count from another node's report; FIGURE_UNKNOWN: it is out of range. */
 static int read_count_field(const json_t *object, const char *key) {
     const int64_t number = field_number(object, key);
-    return number < 0 || number >= INT32_MAX ? -1 : (int)number;
+    return number < 0 || number >= INT32_MAX ? FIGURE_UNKNOWN : (int)number;
 }
 
 /* Fill in a row from what another node reports of a counter.
@@ -49,54 +60,60 @@ static void fill_remote_counter(struct counter_row *row, const json_t *item,
     const int in_use = read_count_field(item, "in_use");
     const int wants = read_count_field(item, "wants");
     const int share = read_count_field(item, "share");
-    const bool is_above = !here->stat.observed && share >= 0 && in_use > share;
+    const bool is_above_share = !here->stat.observed && share >= 0 && in_use > share;
 
     *row = *here;
     (void)snprintf(row->stat.name, sizeof row->stat.name, "%s", field_text(item, "name"));
     row->stat.in_use = in_use;
     row->stat.share = share;
     row->stat.waiting = wants > in_use ? wants - in_use : 0;
-    row->stat.excess = is_above ? in_use - share : 0;
+    row->stat.excess = is_above_share ? in_use - share : 0;
 
     /* Only that node knows the rest. */
     row->stat.excess_left_ms = 0;
     row->stat.lowered = 0;
-    row->stat.peak = -1;
-    row->stat.reserve = -1;
-    row->stat.longest_wait_ms = -1;
-    row->stat.would_refuse = UINT64_MAX;
-    row->stat.refusals = UINT64_MAX;
-    row->stat.takes = UINT64_MAX;
+    row->stat.peak = FIGURE_UNKNOWN;
+    row->stat.reserve = FIGURE_UNKNOWN;
+    row->stat.longest_wait_ms = FIGURE_UNKNOWN;
+    row->stat.would_refuse = TOTAL_UNKNOWN;
+    row->stat.refusals = TOTAL_UNKNOWN;
+    row->stat.takes = TOTAL_UNKNOWN;
     row->would_refuse_rate = SNAPSHOT_UNKNOWN;
     row->refusals_rate = SNAPSHOT_UNKNOWN;
     row->takes_rate = SNAPSHOT_UNKNOWN;
 }
 
-/* Replace the counters by those of another node, from the answer to "from". Their limits and scopes
- * are those of this host. Remove owners and slots, because they are of this host.
- * @param answer  json_decref() is called; NULL: there is none
- * @param name    of the node; must outlive the snapshot
- * @param only    only this counter; NULL: all
- * @return false: there is no answer, or no memory
- */
-static bool snapshot_use_remote_counters(struct snapshot *snapshot, json_t *answer,
-                                         const char *name, const char *only) {
-    static const struct counter_row unknown = {
-        .stat = {.limit = -1, .cluster_in_use = -1}, .scope = "?", .window_ms = -1, .enforced = ""};
+/* Replace the snapshot's counters by those of another node. Their limits and scopes are taken
+ * from this host's counters of the same names. Remove the owners and slots, because they are
+ * this host's.
+ * @param answer  to the command "from"; this function releases it. NULL: there is none
+ * @param node  the name of the other node, which must outlive the snapshot
+ * @param only_counter  keep only the counter of this name; NULL: keep all
+ * @return false: there is no answer, or no memory */
+static bool replace_by_remote_counters(struct snapshot *snapshot, json_t *answer, const char *node,
+                                       const char *only_counter) {
+    static const struct counter_row not_on_this_host = {
+        .stat = {.limit = FIGURE_UNKNOWN, .cluster_in_use = FIGURE_UNKNOWN},
+        .scope = "?",
+        .window_ms = FIGURE_UNKNOWN,
+        .enforced = ""};
     const json_t *counters = json_object_get(answer, "counters");
+    /* One more, so that NULL always means that there is no memory. */
     struct counter_row *rows = calloc(json_array_size(counters) + 1, sizeof *rows);
-    struct counter_row wanted;
+    struct counter_row key;
     size_t kept = 0;
     size_t i;
     json_t *item;
 
     array_sort(snapshot->counter, snapshot->counters, sizeof *rows, compare_by_counter_name);
-    json_array_foreach(rows != NULL ? counters : NULL, i, item) {
-        (void)snprintf(wanted.stat.name, sizeof wanted.stat.name, "%s", field_text(item, "name"));
-        const struct counter_row *here = array_search(
-            &wanted, snapshot->counter, snapshot->counters, sizeof *rows, compare_by_counter_name);
-        if (only == NULL || strcmp(wanted.stat.name, only) == 0) {
-            fill_remote_counter(&rows[kept++], item, here != NULL ? here : &unknown);
+    const json_t *to_copy = rows != NULL ? counters : NULL; /* without memory, copy none */
+    json_array_foreach(to_copy, i, item) {
+        (void)snprintf(key.stat.name, sizeof key.stat.name, "%s", field_text(item, "name"));
+        const struct counter_row *here = array_search(&key, snapshot->counter, snapshot->counters,
+                                                      sizeof *rows, compare_by_counter_name);
+        if (only_counter == NULL || strcmp(key.stat.name, only_counter) == 0) {
+            fill_remote_counter(&rows[kept], item, here != NULL ? here : &not_on_this_host);
+            kept++;
         }
     }
 
@@ -109,7 +126,7 @@ static bool snapshot_use_remote_counters(struct snapshot *snapshot, json_t *answ
     snapshot->owners = 0;
 
     const bool is_replaced = rows != NULL && answer != NULL;
-    snapshot->from = is_replaced ? name : NULL;
+    snapshot->from = is_replaced ? node : NULL;
     json_decref(answer);
     return snapshot->from != NULL;
 }
@@ -128,14 +145,13 @@ enum bridge_result cluster_fetch_from_bridge(const struct settings *settings, un
     if (settings->from != NULL) {
         json_t *question = json_pack("{s:s, s:s}", "command", "from", "node", settings->from);
         json_t *answer = query_bridge(settings, question, &result, error, size);
-        succeeded =
-            snapshot_use_remote_counters(snapshot, answer, settings->from, settings->counter);
+        succeeded = replace_by_remote_counters(snapshot, answer, settings->from, settings->counter);
     }
 
     if (succeeded && has_view(views, VIEW_NODES)) {
         json_t *question = json_pack("{s:s, s:s*}", "command", "nodes", "counter", counter);
         json_t *answer = query_bridge(settings, question, &result, error, size);
-        succeeded = snapshot_add_bridge_reply(snapshot, answer, true);
+        succeeded = snapshot_add_bridge_reply(snapshot, answer, /* debug = */ true);
     }
 
     if (succeeded && has_view(views, VIEW_EVENTS)) {

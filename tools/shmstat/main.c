@@ -1,7 +1,14 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * The entry point of shmstat, which shows the counters, slots and processes of a segment: live like
- * top(1), as plain tables, as JSON or as metrics. It never writes to the segment.
+ * The entry point of shmstat, which shows the counters, slots and processes of a segment. It
+ * never writes to the segment. A *reading* copies the segment into a snapshot, and a *view* is
+ * one table of that snapshot. There are three modes:
+ *
+ *   - on a terminal, a live display like top(1) (screen.c)
+ *   - plain tables or JSON, once or repeatedly
+ *   - metrics for Prometheus, once
+ *
+ * The subcommands `shmstat check` and `shmstat verify` are in check.c and verify.c.
  */
 #include <locale.h>
 #include <poll.h>
@@ -20,6 +27,8 @@
 static const char program[] = "shmstat";
 
 enum { EXIT_NOT_FOUND = 1 }; /* there is no such counter or host */
+enum { INTERVAL_MIN_MS = 50, INTERVAL_MAX_MS = 86400000 };
+enum { READINGS_UNLIMITED = 0 }; /* as settings.count is without --count */
 
 #define AT(field) offsetof(struct settings, field)
 static const struct option_row option_rows[] = {
@@ -35,7 +44,7 @@ static const struct option_row option_rows[] = {
      "collector of node_exporter read"},
     {0, OPTION_FLAG, "senders", NULL, AT(senders), 0, 0,
      "let metrics name senders, although those are logins"},
-    {'i', OPTION_SECONDS, "interval", "SECONDS", AT(interval_ms), 50, 86400000,
+    {'i', OPTION_SECONDS, "interval", "SECONDS", AT(interval_ms), INTERVAL_MIN_MS, INTERVAL_MAX_MS,
      "time between readings (default: 1); without a terminal, and\n"
      "without --count, read until interrupted"},
     {'c', OPTION_NUMBER, "count", "N", AT(count), 1, INT32_MAX,
@@ -70,46 +79,53 @@ static void print_extended_help(void) {
           stdout);
 }
 
-/* Return the tables to print, as bits 1U << enum view_name. */
+static unsigned view_bit(enum view_name view) {
+    return 1U << view;
+}
+
+/* Return the set of views to print, as cluster_fetch_from_bridge() takes it. */
 static unsigned selected_views(const struct settings *settings) {
     if (settings->json) {
-        return (1U << VIEWS) - 1;
+        return (1U << VIEWS) - 1; /* all of them */
     }
     if (settings->events) {
-        return 1U << VIEW_EVENTS;
+        return view_bit(VIEW_EVENTS);
     }
 
-    unsigned views = 1U << VIEW_COUNTERS;
+    unsigned views = view_bit(VIEW_COUNTERS);
     if (settings->from != NULL) {
         return views;
     }
 
     if (settings->counter != NULL) {
-        views |= 1U << VIEW_SLOTS | 1U << VIEW_NODES;
+        views |= view_bit(VIEW_SLOTS) | view_bit(VIEW_NODES);
     } else {
-        views |= 1U << VIEW_OWNERS | 1U << VIEW_MEMBERS;
+        views |= view_bit(VIEW_OWNERS) | view_bit(VIEW_MEMBERS);
     }
     return views;
 }
 
-/* @param problem  why the bridge has not answered; "": it has */
+/* Print a reading as JSON or as tables.
+ * @param bridge_error  why the bridge has not answered; "": it has
+ * @return false: there is no memory, or the output cannot be written */
 static bool print_snapshot(struct snapshot *snapshot, const struct settings *settings,
-                           const char *problem) {
+                           const char *bridge_error) {
     if (settings->json) {
         return snapshot_print_json(stdout, snapshot);
     }
-    return tables_show(stdout, snapshot, selected_views(settings), problem);
+    return tables_show(stdout, snapshot, selected_views(settings), bridge_error);
 }
 
 /* Add what only the bridge knows to a reading, and print it. @return the exit status */
-static int show_snapshot(struct snapshot *snapshot, const struct settings *settings) {
-    char problem[1024] = "";
-    const enum bridge_result result = cluster_fetch_from_bridge(
-        settings, selected_views(settings), settings->counter, snapshot, problem, sizeof problem);
+static int complete_and_print_snapshot(struct snapshot *snapshot, const struct settings *settings) {
+    char bridge_error[1024] = "";
+    const enum bridge_result result =
+        cluster_fetch_from_bridge(settings, selected_views(settings), settings->counter, snapshot,
+                                  bridge_error, sizeof bridge_error);
 
     /* The segment is shown anyway, unless only data of the bridge was requested. */
     if (result != BRIDGE_ANSWERED && (settings->from != NULL || settings->events)) {
-        fprintf(stderr, "shmstat: %s\n", problem);
+        fprintf(stderr, "shmstat: %s\n", bridge_error);
         return result == BRIDGE_REFUSED ? EXIT_NOT_FOUND : EX_UNAVAILABLE;
     }
     if (settings->counter != NULL && snapshot->counters == 0) {
@@ -120,14 +136,14 @@ static int show_snapshot(struct snapshot *snapshot, const struct settings *setti
         return EXIT_NOT_FOUND;
     }
 
-    if (!print_snapshot(snapshot, settings, problem)) {
+    if (!print_snapshot(snapshot, settings, bridge_error)) {
         fprintf(stderr, "shmstat: out of memory, or standard output cannot be written\n");
         return EX_OSERR;
     }
     return command_flush_stdout(program, EX_OK);
 }
 
-/* Return how many readings to print; 0: until the program is interrupted. */
+/* Return how many readings to print, or READINGS_UNLIMITED. */
 static int64_t number_of_readings(const struct settings *settings) {
     const bool wants_repetition = settings->count != 0 || settings->interval_ms != 0;
     if (settings->once || settings->events || !wants_repetition) {
@@ -141,7 +157,9 @@ static void sleep_for_interval(const struct settings *settings) {
     (void)poll(NULL, 0, interval_ms);
 }
 
-/* Print readings until the end. If the segment disappears, print that once, and retry. */
+/* Print the requested number of readings. If the segment disappears, report that once, and keep
+ * trying.
+ * @return the exit status of the last reading that was printed or reported */
 static int print_repeatedly(struct segment_reader *source, const struct settings *settings) {
     struct snapshot_choice choice = {.idle = settings->idle || settings->from != NULL,
                                      .counter = settings->counter};
@@ -150,7 +168,7 @@ static int print_repeatedly(struct segment_reader *source, const struct settings
     int status = EX_OK;
     bool is_missing = false;
 
-    for (int64_t i = 0; count == 0 || i < count; i++) {
+    for (int64_t i = 0; count == READINGS_UNLIMITED || i < count; i++) {
         if (i > 0) {
             sleep_for_interval(settings);
         }
@@ -171,7 +189,7 @@ static int print_repeatedly(struct segment_reader *source, const struct settings
         if (i > 0 && !settings->json) {
             putchar('\n');
         }
-        status = show_snapshot(&snapshot, settings);
+        status = complete_and_print_snapshot(&snapshot, settings);
         if (status == EX_OSERR) {
             break;
         }
@@ -211,7 +229,8 @@ static bool wants_live_display(const struct settings *settings) {
     return isatty(STDIN_FILENO) && isatty(STDOUT_FILENO);
 }
 
-/* Metrics are one reading of the whole of this host, in their own format. */
+/* Return whether an option cannot be combined with metrics, which are a single reading of all
+ * of this host's counters, in a format of their own. */
 static bool conflicts_with_metrics(const struct settings *settings) {
     if (settings->json || settings->counter != NULL || settings->count > 1) {
         return true;
@@ -240,11 +259,11 @@ static int run_selected_mode(const struct settings *settings) {
 }
 
 static int run_command(const struct command *self, int argc, char **argv) {
-    struct settings settings = {.patience_ms = BRIDGE_ANSWER_MS};
+    struct settings settings = {.bridge_timeout_ms = BRIDGE_ANSWER_MS};
     const int status = command_parse(self, argc, argv, &settings, NULL);
 
     if (status >= 0) {
-        return status;
+        return status; /* after --help or an error */
     }
     if (settings.version) {
         printf("shmstat %s (libslotshare %s)\n", SLOTSHARE_VERSION, slotshare_version());

@@ -1,7 +1,12 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * shmstat verify: check a segment for damage, by comparing each counter's count with the number of
- * slots that are recorded for it.
+ * shmstat verify: check a segment for damage. The segment has a record for each slot that is
+ * held, and both counters and owners also keep a count of their slots. This command compares
+ * the counts with the records.
+ *
+ * It reads without a lock while workers run, so a single reading can show differences that are
+ * no damage. A *suspect* is a difference that every reading so far has shown. Only those that
+ * remain after the last reading are reported.
  */
 #include <inttypes.h>
 #include <poll.h>
@@ -14,7 +19,7 @@
 static const char program[] = "shmstat verify";
 
 /* Acquiring or releasing a slot changes two places, one after the other, and may be interrupted in
- * between. So only a difference that is the same in so many readings is an error. */
+ * between. So only a difference that is the same in all of these readings is an error. */
 enum { READINGS = 8, PAUSE_MS = 150 };
 
 enum { EXIT_DIFFERENT = 1, LINE_SIZE = SLOTSHARE_COUNTER_MAX + 100 };
@@ -25,27 +30,30 @@ static const struct option_row option_rows[] = {
     OPTION_ROW_HELP,
 };
 
-static void add_difference(json_t *out, const char *name, int64_t count, uint32_t records,
-                           uint64_t changes) {
+/* Add a difference to the set `differences`, as find_differences() describes it. */
+static void add_difference(json_t *differences, const char *name, int64_t count, uint32_t records,
+                           uint64_t takes) {
     char line[LINE_SIZE];
     snprintf(line, sizeof line, "%s: count %" PRId64 ", records of slots %" PRIu32, name, count,
              records);
     text_make_utf8(line);
-    (void)json_object_set_new(out, line, json_integer((json_int_t)changes));
+    (void)json_object_set_new(differences, line, json_integer((json_int_t)takes));
 }
 
-/* Return an object with a key for each difference: the line to print. Its value is the number of
- * slots that the counter has given out so far. If that has changed by the next reading, the same
- * line can be about other slots. */
+/* Return a new object with a key for each difference, which is the line to print. The value is
+ * the number of slots that the counter has given out so far, or 0 for an owner. If that number
+ * has changed by the next reading, an equal line can be about other slots, and is not the same
+ * difference. */
 static json_t *find_differences(const struct snapshot *snapshot) {
-    json_t *out = json_object();
+    json_t *differences = json_object();
 
     for (size_t i = 0; i < snapshot->counters; i++) {
         const struct counter_row *row = &snapshot->counter[i];
+        /* Connections from before this limit existed have their records under other counters. */
         const int64_t count = row->stat.in_use - row->stat.earlier;
         const bool has_slots = row->stat.seconds == 0; /* a rate limit counts past events */
         if (has_slots && row->records != count) {
-            add_difference(out, row->stat.name, count, row->records, row->stat.takes);
+            add_difference(differences, row->stat.name, count, row->records, row->stat.takes);
         }
     }
 
@@ -57,20 +65,20 @@ static json_t *find_differences(const struct snapshot *snapshot) {
         /* A connection has a record for each counter that counts it. */
         if (row->records < count || row->records > count * SLOTSHARE_COUNTERS_MAX) {
             snprintf(name, sizeof name, "process %d (%s)", row->stat.pid, row->stat.command);
-            add_difference(out, name, (int64_t)count, row->records, 0);
+            add_difference(differences, name, (int64_t)count, row->records, /* takes = */ 0);
         }
     }
-    return out;
+    return differences;
 }
 
-/* Remove differences that are not the same now. */
-static void keep_persistent_differences(json_t *suspects, const json_t *now) {
+/* Remove the suspects that the latest reading does not have with the same value. */
+static void keep_persistent_differences(json_t *suspects, const json_t *latest) {
     const char *line;
     void *next;
-    json_t *changes;
+    json_t *takes;
 
-    json_object_foreach_safe(suspects, next, line, changes) {
-        if (!json_equal(changes, json_object_get(now, line))) {
+    json_object_foreach_safe(suspects, next, line, takes) {
+        if (!json_equal(takes, json_object_get(latest, line))) {
             (void)json_object_del(suspects, line);
         }
     }
@@ -80,7 +88,7 @@ static bool is_consistent(const struct snapshot *snapshot, const json_t *suspect
     return json_object_size(suspects) == 0 && !snapshot->damaged;
 }
 
-/* @return the exit status */
+/* Print the result. @return the exit status */
 static int report_differences(const struct snapshot *snapshot, json_t *suspects) {
     if (is_consistent(snapshot, suspects)) {
         printf("good: %zu counters, %zu slots held\n", snapshot->counters, snapshot->slots);
@@ -88,8 +96,8 @@ static int report_differences(const struct snapshot *snapshot, json_t *suspects)
     }
 
     const char *line;
-    json_t *changes;
-    json_object_foreach(suspects, line, changes) {
+    json_t *unused;
+    json_object_foreach(suspects, line, unused) {
         char text[LINE_SIZE];
         (void)text_truncate_to_width(text, sizeof text, line, (int)sizeof text, NULL);
         puts(text);
@@ -100,26 +108,29 @@ static int report_differences(const struct snapshot *snapshot, json_t *suspects)
 }
 
 static int run_verify(struct segment_reader *source) {
-    static const struct snapshot_choice all = {.idle = true};
+    static const struct snapshot_choice all_counters = {.idle = true};
     struct snapshot snapshot = {0};
     json_t *suspects = NULL;
     int result = SLOTSHARE_OK;
 
-    for (int i = 0; i < READINGS && result == SLOTSHARE_OK; i++) {
-        result = snapshot_read(source, &all, &snapshot);
+    for (int i = 0; i < READINGS; i++) {
+        result = snapshot_read(source, &all_counters, &snapshot);
 
         /* The suspects are those differences of the first reading that all later ones have, too. */
-        json_t *now = find_differences(&snapshot);
+        json_t *latest = find_differences(&snapshot);
         if (i == 0) {
-            suspects = json_incref(now);
+            suspects = json_incref(latest);
         }
-        keep_persistent_differences(suspects, now);
-        json_decref(now);
+        keep_persistent_differences(suspects, latest);
+        json_decref(latest);
 
         if (is_consistent(&snapshot, suspects)) {
             break;
         }
         (void)poll(NULL, 0, PAUSE_MS);
+        if (result != SLOTSHARE_OK) {
+            break;
+        }
     }
 
     int status;
@@ -139,7 +150,7 @@ static int run_command(const struct command *self, int argc, char **argv) {
     struct segment_reader source = {0};
     const int status = command_parse(self, argc, argv, &source, NULL);
     if (status >= 0) {
-        return status;
+        return status; /* after --help or an error */
     }
     return command_flush_stdout(program, run_verify(&source));
 }
