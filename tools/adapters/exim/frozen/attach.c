@@ -1,7 +1,11 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Open the segment in an Exim process when it is first needed, and log problems with it without
- * repeating the same line for every delivery.
+ * Call the library from a process of Exim, and write its problems to Exim's log.
+ *
+ * safe_call() opens the segment when it is first needed. Each delivery is a new process, so a
+ * lasting problem would be logged for each of them. To avoid that, the processes share a *mark
+ * file* (the setting mark=), which has a line for each problem that was logged. A call that
+ * succeeds removes the file once it is a minute old, and logs the recovery.
  */
 #include <fcntl.h>
 #include <stdio.h>
@@ -14,6 +18,8 @@
 #include "tools/adapters/exim/frozen/exim.h"
 #include "tools/lib/safe_call.h"
 
+enum { LOG_LINE_BYTES = 3 * TEXT_BYTES };
+
 /* Exim exports one of these for its local_scan(), depending on its version. */
 extern const char *expand_string(const char *text) __attribute__((weak));
 extern const char *expand_string_2(const char *text, void *is_plain) __attribute__((weak));
@@ -22,7 +28,8 @@ extern const char *expand_string_2(const char *text, void *is_plain) __attribute
  * wrong call ends the process. */
 void exim_log(const char *text) {
     enum { ESCAPE_BYTES = sizeof "\\x00" - 1, END_BYTES = sizeof "}}" };
-    char expansion[12 * TEXT_BYTES] = "${acl{accept logwrite = slotshare: \\$acl_arg1}{";
+    enum { EXPANSION_BYTES = LOG_LINE_BYTES * ESCAPE_BYTES }; /* a longer text is cut */
+    char expansion[EXPANSION_BYTES] = "${acl{accept logwrite = slotshare: \\$acl_arg1}{";
     size_t length = strlen(expansion);
 
     /* Escape every byte, so that Exim expands nothing in the text. */
@@ -42,12 +49,13 @@ void exim_log(const char *text) {
     }
 }
 
-/* Add a line to the file of logged problems, and return whether it is new there. If another process
+/* Add a line to the mark file, and return whether it is new there. If another process
  * has the lock, that one is logging now, so the line does not count as new. */
-static bool record_logged_problem(const char *path, const char *line) {
+static bool add_line_to_mark_file(const char *path, const char *line) {
     enum { MARK_BYTES = 8192 }; /* after so many bytes of different problems, log no more */
+    enum { MARK_MODE = 0600 };
     char logged[MARK_BYTES + 1];
-    const int fd = open(path, O_RDWR | O_CREAT | O_APPEND | O_CLOEXEC | O_NOFOLLOW, 0600);
+    const int fd = open(path, O_RDWR | O_CREAT | O_APPEND | O_CLOEXEC | O_NOFOLLOW, MARK_MODE);
     if (fd < 0) {
         return true; /* without the file, each process logs for itself */
     }
@@ -71,12 +79,12 @@ static bool record_logged_problem(const char *path, const char *line) {
 /* Log each problem once: by the first process that meets it. */
 static void log_problem(const struct settings *settings, int result, const char *reason) {
     static int last_result; /* the last problem of this process */
-    char line[3 * TEXT_BYTES];
+    char line[LOG_LINE_BYTES];
     (void)snprintf(line, sizeof line, "%.1000s; until this is fixed, mail is %s", reason,
                    describe_effect_on_mail(result, settings->hold != 0));
 
     if (result != last_result) {
-        const bool is_new = settings->mark == NULL || record_logged_problem(settings->mark, line);
+        const bool is_new = settings->mark == NULL || add_line_to_mark_file(settings->mark, line);
         if (is_new) {
             exim_log(line);
         }
@@ -84,9 +92,9 @@ static void log_problem(const struct settings *settings, int result, const char 
     last_result = result;
 }
 
-/* The file of logged problems is removed only when it is old. Otherwise, the log would fill if some
+/* The mark file is removed only when it is old. Otherwise, the log would fill if some
  * processes can use the segment and others cannot. */
-static bool logged_problem_marker_is_old(const struct settings *settings) {
+static bool is_mark_file_old(const struct settings *settings) {
     enum { OLD_S = 60 };
     struct stat found;
     return settings->mark != NULL && lstat(settings->mark, &found) == 0 &&
@@ -102,8 +110,8 @@ int call_segment_and_log_errors(const struct settings *settings, struct call *ca
         exim_log(call->reason);
     } else if (result < 0) {
         log_problem(settings, result, call->reason);
-    } else if (logged_problem_marker_is_old(settings) && unlink(settings->mark) == 0) {
-        exim_log("the segment is there again");
+    } else if (is_mark_file_old(settings) && unlink(settings->mark) == 0) {
+        exim_log("the segment is there again"); /* only the process that removes the file logs */
     }
     return result;
 }

@@ -1,9 +1,17 @@
 /* SPDX-License-Identifier: MIT */
-/* The functions that Exim calls: ${dlfunc{.../slotshare-exim.so}{NAME}{ARGUMENT}...}. The files in
- * conf/ use them, and README.md explains why.
+/*
+ * The functions that Exim calls as ${dlfunc{.../slotshare-exim.so}{NAME}{ARGUMENT}...}. Only copies
+ * of our configuration from before 0.4.0 use them: see README.md.
  *
  * A function gets up to seven arguments, and sets *yield to the text that replaces the expansion.
- * Exim does not change or free this text. */
+ * Exim does not change or free this text. The comment of each function names the option of Exim
+ * that calls it, and then has the form "{ARGUMENT}... -> result".
+ *
+ * Exim's parent process calls slotshare_hold() before routing, and slotshare_begin() before it
+ * forks each transport. The transport calls slotshare_event() and slotshare_retry_ip() for each
+ * address that it tries. In the end, the parent calls slotshare_retry_pattern() to choose a retry
+ * rule.
+ */
 #include <stddef.h>
 #include <stdio.h>
 #include <string.h>
@@ -16,19 +24,23 @@
 
 /* ---- the last argument: settings ---- */
 
+enum { SECOND_MS = 1000, WAITERS_MAX = 1000000 };
+
+/* The columns: the word, its kind, its field, the least and the greatest value or length, and the
+ * factor of a number or the value of a flag. */
 #define AT(field) offsetof(struct settings, field)
 static const struct key_value_row rows[] = {
     {"name=", KEY_VALUE_TEXT, AT(place.name), 0, SLOTSHARE_NAME_MAX, 0},
     {"directory=", KEY_VALUE_TEXT, AT(place.directory), 0, TEXT_BYTES, 0},
     {"config=", KEY_VALUE_TEXT, AT(place.config), 0, TEXT_BYTES, 0},
     {"mark=", KEY_VALUE_TEXT, AT(mark), 0, TEXT_BYTES, 0},
-    {"wait=", KEY_VALUE_NUMBER, AT(wait_ms), 0, WAIT_MAX_S, 1000},
-    {"burst=", KEY_VALUE_NUMBER, AT(burst_ms), 0, WAIT_MAX_S, 1000},
+    {"wait=", KEY_VALUE_NUMBER, AT(wait_ms), 0, WAIT_MAX_S, SECOND_MS},
+    {"burst=", KEY_VALUE_NUMBER, AT(burst_ms), 0, WAIT_MAX_S, SECOND_MS},
     {"immediate", KEY_VALUE_FLAG, AT(immediate), 0, 0, 1},
     {"equal", KEY_VALUE_FLAG, AT(equal), 0, 0, 1},
     {"deferred", KEY_VALUE_FLAG, AT(deferred), 0, 0, 1},
     {"alias=", KEY_VALUE_TEXT, AT(alias), 0, TEXT_BYTES, 0},
-    {"waiters=", KEY_VALUE_NUMBER, AT(waiters), 0, 1000000, 1},
+    {"waiters=", KEY_VALUE_NUMBER, AT(waiters), 0, WAITERS_MAX, 1},
     {"recipients=", KEY_VALUE_NUMBER, AT(recipients), 0, INT32_MAX, 1},
     {"max_rcpt=", KEY_VALUE_NUMBER, AT(max_rcpt), 0, INT32_MAX, 1},
     {"missing=hold", KEY_VALUE_FLAG, AT(hold), 0, 0, 1},
@@ -66,7 +78,8 @@ typedef int exim_function(unsigned char **yield, int argc, unsigned char *argv[]
 SLOTSHARE_API exim_function slotshare_hold, slotshare_event, slotshare_begin, slotshare_retry_ip,
     slotshare_retry_pattern, slotshare_awaited, slotshare_pending;
 
-/* Exim wants a pointer to writable text, but does not write to it. */
+/* Exim wants a pointer to writable text, but does not write to it. Copying the pointer drops the
+ * const without a cast. */
 static int set_expansion_result(unsigned char **yield, const char *text) {
     if (yield != NULL) {
         memcpy(yield, &text, sizeof text);
@@ -89,16 +102,18 @@ static bool mail_must_wait(const struct settings *settings, int result) {
 
 /* The addresses that hold_domains was expanded for. dlfunc has no place for data, so this is
  * global. Deliveries inherit it by fork(). */
-static struct recipient_counts looks;
+static struct recipient_counts seen_addresses;
 
 /* Return the most recipients that this connection can have. Exim has a local part only for one.
  * Forced deliveries ignore hold_domains, so then only the whole message is known. */
 static unsigned count_recipients(const struct settings *settings, const char *domain,
                                  const char *local_part) {
-    const unsigned looked = recipient_count_get(&looks, NULL, domain);
+    const unsigned seen_in_domain =
+        recipient_count_get(&seen_addresses, /* message = */ NULL, domain);
 
-    int64_t count = looked;
-    if (looked <= 1) {
+    /* Without a local part, the connection has at least two recipients. */
+    int64_t count = seen_in_domain;
+    if (seen_in_domain <= 1) {
         count = MAX(settings->recipients, 2);
     }
 
@@ -113,16 +128,17 @@ static unsigned count_recipients(const struct settings *settings, const char *do
  * HOSTS: in any order, separated by spaces, commas or newlines; none: any host. */
 int slotshare_hold(unsigned char **yield, int argc, unsigned char *argv[]) {
     static const char blanks[] = " ,\t\r\n";
+    enum { ARG_BINDING, ARG_DOMAIN, ARG_HOSTS, ARG_SETTINGS };
     struct settings settings;
-    const char *hosts = argument_or_empty(argc, argv, 2);
+    const char *hosts = argument_or_empty(argc, argv, ARG_HOSTS);
     char host[HOST_BYTES];
-    struct slotshare_connection connection = {.binding = argument_or_empty(argc, argv, 0),
-                                              .domain = argument_or_empty(argc, argv, 1),
+    struct slotshare_connection connection = {.binding = argument_or_empty(argc, argv, ARG_BINDING),
+                                              .domain = argument_or_empty(argc, argv, ARG_DOMAIN),
                                               .host = host};
 
     refused_hosts_init();
-    settings_read(&settings, argument_or_empty(argc, argv, 3));
-    recipient_count_add(&looks, NULL, connection.domain, getpid());
+    settings_read(&settings, argument_or_empty(argc, argv, ARG_SETTINGS));
+    recipient_count_add(&seen_addresses, /* message = */ NULL, connection.domain, getpid());
 
     /* Hold the mail only if none of the hosts has a slot. */
     bool hold = false;
@@ -131,7 +147,7 @@ int slotshare_hold(unsigned char **yield, int argc, unsigned char *argv[]) {
         const size_t length = strcspn(hosts, blanks);
         if (length < sizeof host) {
             (void)snprintf(host, sizeof host, "%.*s", (int)length, hosts);
-            const int result = slot_check_available(&settings, &connection, 1);
+            const int result = slot_check_available(&settings, &connection, /* recipients = */ 1);
             hold = mail_must_wait(&settings, result);
         }
         hosts += length;
@@ -139,7 +155,7 @@ int slotshare_hold(unsigned char **yield, int argc, unsigned char *argv[]) {
     return set_expansion_result(yield, hold ? "*" : "");
 }
 
-static char recipient[TEXT_BYTES]; /* of the latest connection */
+static char recipient[TEXT_BYTES]; /* "LOCAL_PART@DOMAIN" of the latest connection */
 static const char no_slot[] = "slotshare: no slot is free";
 
 /* @return "": this process has a slot; otherwise why not */
@@ -161,11 +177,11 @@ static const char *acquire_or_refuse(const struct settings *settings,
 static const char *reserve(const struct settings *settings,
                            const struct slotshare_connection *connection, const char *local_part) {
     (void)snprintf(recipient, sizeof recipient, "%s@%s", local_part, connection->domain);
-    if (must_wait_for_earlier_refusal(connection->host, recipient, false)) {
+    if (must_wait_for_earlier_refusal(connection->host, recipient, /* is_equal = */ false)) {
         return "";
     }
 
-    const char *refusal = acquire_or_refuse(settings, connection, "", local_part);
+    const char *refusal = acquire_or_refuse(settings, connection, /* ends = */ "", local_part);
     slot_on_connection_failure(settings, connection); /* Exim may not open it after all */
     return refusal;
 }
@@ -175,7 +191,9 @@ static const char *on_tcp_connect(const struct settings *settings,
                                   const struct slotshare_connection *connection, const char *ends,
                                   const char *local_part) {
     (void)snprintf(recipient, sizeof recipient, "%s@%s", local_part, connection->domain);
-    const bool is_forced = recipient_count_get(&looks, NULL, connection->domain) == 0;
+    /* Only a forced delivery skips hold_domains. */
+    const bool is_forced =
+        recipient_count_get(&seen_addresses, /* message = */ NULL, connection->domain) == 0;
     refused_hosts_on_connect(connection->host, ends);
 
     if (settings->deferred && !is_forced) {
@@ -183,11 +201,13 @@ static const char *on_tcp_connect(const struct settings *settings,
         return "slotshare: retry time not reached for this host";
     }
     if (must_wait_for_earlier_refusal(connection->host, recipient, settings->equal != 0)) {
-        refused_hosts_add(connection->host, NULL);
+        refused_hosts_add(connection->host, /* recipient = */ NULL);
         return "slotshare: mail waits for a slot of another host";
     }
     return acquire_or_refuse(settings, connection, ends, local_part);
 }
+
+enum { REPLY_EVENT, REPLY_DIGITS, REPLY_COLUMNS };
 
 /* The events that have a reply, each with the first digits of the replies that are new in it:
  *
@@ -196,23 +216,24 @@ static const char *on_tcp_connect(const struct settings *settings,
  *     msg:defer            that to MAIL, DATA or the final dot, and again that to the greeting
  *     msg:fail:delivery    a 5xx at any stage, or an earlier 4xx after the last retry
  */
-static const char *const replies[][2] = {{"msg:host:defer", "45"},
-                                         {"msg:rcpt:host:defer", "45"},
-                                         {"msg:defer", "45"},
-                                         {"msg:fail:delivery", "5"}};
+static const char *const replies[][REPLY_COLUMNS] = {{"msg:host:defer", "45"},
+                                                     {"msg:rcpt:host:defer", "45"},
+                                                     {"msg:defer", "45"},
+                                                     {"msg:fail:delivery", "5"}};
 
 /* event_action: {EVENT}{BINDING}{DOMAIN}{HOST}{ENDS}{SETTINGS}{DATA} -> "": continue; otherwise do
  * not connect. ENDS: "LOCAL PORT REMOTE PORT". tcp:connect needs only the last two, and as DATA the
  * local part of the recipient. The EVENT "reserve" is not Exim's: see reserve(). */
 int slotshare_event(unsigned char **yield, int argc, unsigned char *argv[]) {
-    const char *event = argument_or_empty(argc, argv, 0);
-    struct slotshare_connection connection = {.binding = argument_or_empty(argc, argv, 1),
-                                              .domain = argument_or_empty(argc, argv, 2),
-                                              .host = argument_or_empty(argc, argv, 3)};
-    const char *ends = argument_or_empty(argc, argv, 4);
-    const char *data = argument_or_empty(argc, argv, 6);
+    enum { ARG_EVENT, ARG_BINDING, ARG_DOMAIN, ARG_HOST, ARG_ENDS, ARG_SETTINGS, ARG_DATA };
+    const char *event = argument_or_empty(argc, argv, ARG_EVENT);
+    struct slotshare_connection connection = {.binding = argument_or_empty(argc, argv, ARG_BINDING),
+                                              .domain = argument_or_empty(argc, argv, ARG_DOMAIN),
+                                              .host = argument_or_empty(argc, argv, ARG_HOST)};
+    const char *ends = argument_or_empty(argc, argv, ARG_ENDS);
+    const char *data = argument_or_empty(argc, argv, ARG_DATA);
     struct settings settings;
-    settings_read(&settings, argument_or_empty(argc, argv, 5));
+    settings_read(&settings, argument_or_empty(argc, argv, ARG_SETTINGS));
 
     if (strcmp(event, "tcp:connect") == 0) {
         return set_expansion_result(yield, on_tcp_connect(&settings, &connection, ends, data));
@@ -236,13 +257,13 @@ int slotshare_event(unsigned char **yield, int argc, unsigned char *argv[]) {
     }
     /* The last host has failed, so no address needs an unused slot, but a fallback host may. */
     if (strcmp(event, "msg:defer") == 0) {
-        slots_release_closed(&settings, &to, NULL);
+        slots_release_closed(&settings, &to, /* closed = */ NULL);
     }
 
     for (size_t i = 0; i < ARRAY_SIZE(replies); i++) {
-        if (strcmp(event, replies[i][0]) == 0) {
+        if (strcmp(event, replies[i][REPLY_EVENT]) == 0) {
             slot_on_connection_failure(&settings, &to);
-            slot_report_smtp_reply(&settings, &to, data, replies[i][1]);
+            slot_report_smtp_reply(&settings, &to, data, replies[i][REPLY_DIGITS]);
         }
     }
     return set_expansion_result(yield, "");
@@ -252,9 +273,12 @@ int slotshare_event(unsigned char **yield, int argc, unsigned char *argv[]) {
  * write the retry database, before it forks the deliveries. So this process can learn which hosts
  * they were refused. */
 int slotshare_begin(unsigned char **yield, int argc, unsigned char *argv[]) {
+    enum { ARG_HOST, ARG_ADDRESS, ARG_DOMAIN };
+
     refused_hosts_init();
-    refused_hosts_prepare_child(argument_or_empty(argc, argv, 0), argument_or_empty(argc, argv, 1),
-                                argument_or_empty(argc, argv, 2));
+    refused_hosts_prepare_child(argument_or_empty(argc, argv, ARG_HOST),
+                                argument_or_empty(argc, argv, ARG_ADDRESS),
+                                argument_or_empty(argc, argv, ARG_DOMAIN));
     slots_prepare_for_fork();
     return set_expansion_result(yield, "false");
 }
@@ -264,14 +288,15 @@ int slotshare_begin(unsigned char **yield, int argc, unsigned char *argv[]) {
  * address that was passed over, but not for the host's other addresses: under that key Exim could
  * find the record of another message, skip them, and deliver to the backup. */
 int slotshare_retry_ip(unsigned char **yield, int argc, unsigned char *argv[]) {
-    const bool was_not_tried = refused_hosts_on_retry_check(argument_or_empty(argc, argv, 0),
-                                                            argument_or_empty(argc, argv, 1),
-                                                            argument_or_empty(argc, argv, 2));
+    enum { ARG_HOST, ARG_ADDRESS, ARG_DOMAIN };
+    const bool was_not_tried = refused_hosts_on_retry_check(
+        argument_or_empty(argc, argv, ARG_HOST), argument_or_empty(argc, argv, ARG_ADDRESS),
+        argument_or_empty(argc, argv, ARG_DOMAIN));
     return set_expansion_result(yield, was_not_tried ? "no" : "yes");
 }
 
-/* Return the host that the mail of this process waits for, or "". {doubtful}: doubtful_host()
- * instead. */
+/* Return the host that the mail of this process waits for, or "". With the argument {doubtful},
+ * return doubtful_host() instead. */
 int slotshare_awaited(unsigned char **yield, int argc, unsigned char *argv[]) {
     const bool doubtful = strcmp(argument_or_empty(argc, argv, 0), "doubtful") == 0;
     return set_expansion_result(yield, doubtful ? doubtful_host() : awaited_host());
@@ -281,11 +306,13 @@ int slotshare_awaited(unsigned char **yield, int argc, unsigned char *argv[]) {
 int slotshare_pending(unsigned char **yield, int argc, unsigned char *argv[]) {
     static char text[sizeof "4294967295"];
     (void)snprintf(text, sizeof text, "%u",
-                   recipient_count_get(&looks, NULL, argument_or_empty(argc, argv, 0)));
+                   recipient_count_get(&seen_addresses, /* message = */ NULL,
+                                       argument_or_empty(argc, argv, 0)));
     return set_expansion_result(yield, text);
 }
 
-/* Return the pattern of the retry rule for such records. {domains}: for the recipients instead. */
+/* Return the pattern of the retry rule for the hosts that were refused or passed over. With the
+ * argument {domains}, return that for the recipients whose mail waits. */
 int slotshare_retry_pattern(unsigned char **yield, int argc, unsigned char *argv[]) {
     const bool of_domains = strcmp(argument_or_empty(argc, argv, 0), "domains") == 0;
     const char *regex = of_domains ? refused_domains_retry_regex() : refused_hosts_retry_regex();

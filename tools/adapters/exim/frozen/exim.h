@@ -24,13 +24,15 @@ struct settings {
     int64_t equal;    /**< nonzero: the host has the MX priority of the one that refused the mail */
     int64_t deferred; /**< nonzero: the host has deferred this mail, and its retry time is not
                          reached */
-    const char
-        *alias; /**< the configured name of a smarthost: see use_host_alias_if_it_has_limits() */
-    int64_t waiters;    /**< first check: hold mail if this many already wait; 0: never wait */
+    /** The configured name of a smarthost: see use_host_alias_if_it_has_limits(). */
+    const char *alias;
+    int64_t waiters;    /**< hold mail before routing if so many wait; 0: never wait */
     int64_t recipients; /**< of the whole message, as Exim has received it */
     int64_t max_rcpt;   /**< most recipients in one connection */
     int64_t hold;       /**< nonzero: without a segment and a configuration, hold mail */
 };
+
+/* ---- attach.c ---- */
 
 /** Write a line to Exim's main log, or to stderr if there is none (in tests). */
 void exim_log(const char *text);
@@ -39,12 +41,13 @@ void exim_log(const char *text);
 int call_segment_and_log_errors(const struct settings *settings, struct call *call,
                                 int (*function)(struct call *));
 
-/** Call this before each delivery is forked, because it can return its connection to this process.
- */
+/* ---- slots.c ---- */
+
+/** Call this before each child is forked, because it can return its connection to this process. */
 void slots_prepare_for_fork(void);
 
 /** Acquire a slot for a connection, or keep that of the last one if it could not be opened.
- * @param ends  "LOCAL PORT REMOTE PORT"; this side's are not known yet
+ * @param ends  "LOCAL PORT REMOTE PORT"; the first two are not known yet
  * @return as slotshare_acquire_for() */
 int slot_acquire(const struct settings *settings, const struct slotshare_connection *connection,
                  unsigned recipients, const char *ends);
@@ -86,6 +89,8 @@ void slots_release_closed(const struct settings *settings,
  */
 struct slotshare_connection names_for_limits(const struct settings *settings,
                                              const struct slotshare_connection *connection);
+
+/* ---- refusals.c ---- */
 
 /** Return the last two of the words "LOCAL PORT REMOTE PORT". The first can be empty. */
 const char *find_remote_endpoint(const char *ends);

@@ -1,11 +1,15 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * Remember the hosts for which a message got no slot, so that it waits for them instead of going to
- * a backup MX host.
+ * a backup MX host. This serves configurations from before 0.4.0.
  *
- * Exim writes its retry database in the parent, after the child that was refused a slot has ended.
- * Other children of this parent deliver the same message, and skip the host. So the parent shares
- * memory with its children.
+ * Exim's *parent* forks a *child* for each batch of addresses, and writes the retry database after
+ * the child has ended. To Exim, a refused slot is a failure of the host, so other children of the
+ * same message skip that host. The parent therefore shares a table of refusals with its children.
+ *
+ * A child *awaits* the first host that it was refused or has skipped, and then uses no later one. A
+ * host is *doubtful* if another child was refused it, until it is clear whether Exim skips it. An
+ * address is *passed over* if it has deferred this message, and its retry time is not reached.
  */
 #include <ctype.h>
 #include <inttypes.h>
@@ -19,32 +23,33 @@
 #include "tools/adapters/exim/frozen/exim.h"
 #include "tools/adapters/lib/refused_hosts.h"
 
-enum { DAY_S = 24 * 60 * 60 }; /* no delivery takes longer */
+enum { DAY_S = 24 * 60 * 60 }; /* how long a row is valid; no delivery takes longer */
 
 /* dlfunc has no place for data, so this is global. */
 static struct refusals unshared; /* used if there is no memory to share */
 static struct refusals *shared = &unshared;
-static pid_t parent;
+static pid_t parent; /* the last process that has called refused_hosts_init(); 0: none */
 
-/* The table has several lists for the parent's message, each with a key of its own. */
+/* The table maps a message to its refused hosts. Here it holds several lists of names instead: the
+ * key of a list takes the place of the message, and the field `host` of a row has the name. */
 enum list {
-    REFUSED, /* hosts that were refused, also for the sake of an earlier one */
-    FULL,    /* hosts that had no slot */
-    DOMAINS, /* domains whose mail waits */
-    PASSED,  /* IP addresses that were passed over */
-    UNASKED, /* hosts that were refused or passed over */
-    DOWN,    /* hosts of a child for which all have failed */
-    FAILED,  /* the domain of such a child */
-    LISTS
+    REFUSED_HOSTS,   /* hosts that were refused, also for the sake of an earlier one */
+    FULL_HOSTS,      /* hosts that had no slot */
+    WAITING_DOMAINS, /* domains whose mail waits */
+    PASSED_IPS,      /* IP addresses that were passed over */
+    UNASKED_HOSTS,   /* hosts that were refused or passed over */
+    DOWN_HOSTS,      /* hosts of a child for which all have failed */
+    FAILED_DOMAINS,  /* the domain of a child for which all hosts have failed */
+    LIST_COUNT
 };
 enum { KEY_BYTES = 64 };
-static char keys[LISTS][KEY_BYTES];
+static char list_keys[LIST_COUNT][KEY_BYTES];
 
 /* What the parent knows of its next child. */
 static enum {
-    CHILD_UNKNOWN, /* an older copy of the configuration does not tell */
-    CHILD_FREE,
-    CHILD_HELD /* it has fallback hosts, but mail of its domain waits for a slot */
+    CHILD_UNKNOWN, /* an older copy of the configuration does not pass this on */
+    CHILD_FREE,    /* it may try its hosts */
+    CHILD_HELD     /* it has fallback hosts, but mail of its domain waits for a slot */
 } next_child;
 
 struct address {
@@ -75,8 +80,8 @@ void refused_hosts_init(void) {
     }
 
     parent = getpid();
-    for (int list = 0; list < LISTS; list++) {
-        (void)snprintf(keys[list], KEY_BYTES, "%d %d %" PRId64, list, parent, clock_ms());
+    for (int list = 0; list < LIST_COUNT; list++) {
+        (void)snprintf(list_keys[list], KEY_BYTES, "%d %d %" PRId64, list, parent, clock_ms());
     }
 
     if (shared == &unshared) {
@@ -86,21 +91,23 @@ void refused_hosts_init(void) {
     }
 }
 
-static const struct refusal *next_row(enum list list, const struct refusal *last) {
-    return refused_hosts_next(shared, keys[list], last);
+/* @param last  NULL: return the first row
+ * @return NULL: the list has no further row */
+static const struct refusal *next_in_list(enum list list, const struct refusal *last) {
+    return refused_hosts_next(shared, list_keys[list], last);
 }
 
 static bool is_listed(enum list list, const char *name) {
-    const struct refusal *row = next_row(list, NULL);
+    const struct refusal *row = next_in_list(list, NULL);
     while (row != NULL && strcasecmp(row->host, name) != 0) {
-        row = next_row(list, row);
+        row = next_in_list(list, row);
     }
     return row != NULL;
 }
 
 static void record_once(enum list list, const char *name) {
     if (!is_listed(list, name)) {
-        refused_hosts_record(shared, keys[list], NULL, name, DAY_S);
+        refused_hosts_record(shared, list_keys[list], /* recipient = */ NULL, name, DAY_S);
     }
 }
 
@@ -112,21 +119,22 @@ static bool has_lost_rows(void) {
 /* Are all hosts without a slot down for this domain? A host that has failed only for another domain
  * may have deferred just that content. */
 static bool are_full_hosts_down(const char *domain) {
-    const struct refusal *full = next_row(FULL, NULL);
-    while (full != NULL && is_listed(DOWN, full->host)) {
-        full = next_row(FULL, full);
+    const struct refusal *full = next_in_list(FULL_HOSTS, NULL);
+    while (full != NULL && is_listed(DOWN_HOSTS, full->host)) {
+        full = next_in_list(FULL_HOSTS, full);
     }
-    return full == NULL && is_listed(FAILED, domain);
+    return full == NULL && is_listed(FAILED_DOMAINS, domain);
 }
 
-/* Exim regroups the recipients for the fallback hosts, so the whole domain waits if some of its
- * mail does. That ends if all hosts have failed for a part of its mail, whose connections can be
- * the very reason for the refusal, and if all refused hosts are down. */
+/* Must mail to this domain stay away from the fallback hosts? Exim regroups the recipients for
+ * those, so the whole domain waits if some of its mail does. The wait ends when all refused hosts
+ * are down, and all hosts have failed for some mail of the domain. The connections of that mail can
+ * be the very reason for the refusal. */
 static bool domain_waits_for_slot(const char *domain) {
     if (has_lost_rows()) {
         return true;
     }
-    return is_listed(DOMAINS, domain) && !are_full_hosts_down(domain);
+    return is_listed(WAITING_DOMAINS, domain) && !are_full_hosts_down(domain);
 }
 
 void refused_hosts_prepare_child(const char *host, const char *ip, const char *domain) {
@@ -144,6 +152,7 @@ void refused_hosts_prepare_child(const char *host, const char *ip, const char *d
     }
 }
 
+/* Make the mail of this child wait for a host, unless it waits for an earlier one. */
 static void await_host(const char *host) {
     if (child.awaited[0] == '\0') {
         (void)snprintf(child.awaited, sizeof child.awaited, "%s", host);
@@ -155,22 +164,24 @@ void refused_hosts_add(const char *host, const char *recipient) {
         refused_hosts_init();
     }
 
-    /* Call-outs run in the parent, and may ask the backup. */
-    refused_hosts_record(shared, keys[REFUSED], is_transport_process() ? recipient : NULL, host,
-                         DAY_S);
-    record_once(UNASKED, host);
+    /* Call-outs run in the parent, and may ask the backup. So no recipient waits after those. */
+    refused_hosts_record(shared, list_keys[REFUSED_HOSTS],
+                         is_transport_process() ? recipient : NULL, host, DAY_S);
+    record_once(UNASKED_HOSTS, host);
 
     const char *at_sign = recipient != NULL ? strrchr(recipient, '@') : NULL;
     if (is_transport_process() && at_sign != NULL) {
-        record_once(FULL, host);
-        record_once(DOMAINS, at_sign + 1);
+        record_once(FULL_HOSTS, host);
+        record_once(WAITING_DOMAINS, at_sign + 1);
         await_host(host);
         (void)snprintf(child.refused, sizeof child.refused, "%s", host);
     }
 }
 
 const char *find_remote_endpoint(const char *ends) {
-    for (int i = 0; i < 2; i++) {
+    enum { LOCAL_WORDS = 2 }; /* the local address and port */
+
+    for (int i = 0; i < LOCAL_WORDS; i++) {
         ends += strcspn(ends, " ");
         if (*ends == ' ') {
             ends += 1;
@@ -188,14 +199,15 @@ static struct address make_address(const char *host, const char *ip) {
 }
 
 /* Are both the same address? If the IP address of the first is not known, the host decides. */
-static bool is_address(const struct address *address, const struct address *other) {
+static bool is_same_address(const struct address *address, const struct address *other) {
     return strcasecmp(address->host, other->host) == 0 &&
            (address->ip[0] == '\0' || strcmp(address->ip, other->ip) == 0);
 }
 
-/* Exim has got to this address. If it has not tried the doubtful one before, it has skipped it. */
+/* Exim has come to the address `next`. If that is not the doubtful address, Exim has skipped the
+ * doubtful one, and the mail must wait for its host. */
 static void settle_doubt(const struct address *next) {
-    if (child.doubtful.host[0] != '\0' && !is_address(&child.doubtful, next)) {
+    if (child.doubtful.host[0] != '\0' && !is_same_address(&child.doubtful, next)) {
         await_host(child.doubtful.host);
     }
     child.doubtful.host[0] = '\0';
@@ -210,8 +222,8 @@ void refused_hosts_on_connect(const char *host, const char *ends) {
 }
 
 void refused_hosts_pass_over(void) {
-    record_once(PASSED, child.tried.ip);
-    record_once(UNASKED, child.tried.host);
+    record_once(PASSED_IPS, child.tried.ip);
+    record_once(UNASKED_HOSTS, child.tried.host);
     child.is_selective = true;
 }
 
@@ -231,9 +243,9 @@ void refused_hosts_on_event(const char *event, const char *domain) {
 
     /* Exim raises msg:defer when the last host has failed for the whole connection. */
     if (strcmp(event, "msg:defer") == 0 && has_child_failed_everywhere()) {
-        record_once(FAILED, domain);
+        record_once(FAILED_DOMAINS, domain);
         for (size_t i = 0; i < child.host_count; i++) {
-            record_once(DOWN, child.hosts[i]);
+            record_once(DOWN_HOSTS, child.hosts[i]);
         }
     }
 }
@@ -248,22 +260,23 @@ const char *awaited_host(void) {
 
 bool refused_hosts_on_retry_check(const char *host, const char *ip, const char *domain) {
     const struct address address = make_address(host, ip);
-    const bool refused = has_lost_rows() || is_listed(REFUSED, host);
+    const bool refused = has_lost_rows() || is_listed(REFUSED_HOSTS, host);
     settle_doubt(&address);
 
     /* Exim asks again after a failed attempt, but the address just tried is not in doubt. */
     if (refused && is_transport_process() &&
-        (ip[0] == '\0' || !is_address(&address, &child.tried))) {
+        (ip[0] == '\0' || !is_same_address(&address, &child.tried))) {
         child.doubtful = address;
         if (domain[0] != '\0') {
-            record_once(DOMAINS, domain);
+            record_once(WAITING_DOMAINS, domain);
         }
     }
 
     if (refused) {
         return true;
     }
-    return is_listed(UNASKED, host) && (ip[0] == '\0' || is_listed(PASSED, ip));
+    /* Otherwise: was this address passed over? */
+    return is_listed(UNASKED_HOSTS, host) && (ip[0] == '\0' || is_listed(PASSED_IPS, ip));
 }
 
 bool must_wait_for_earlier_refusal(const char *host, const char *recipient, bool is_equal) {
@@ -271,9 +284,11 @@ bool must_wait_for_earlier_refusal(const char *host, const char *recipient, bool
         return false;
     }
 
+    /* If the parent knows nothing of this child, an earlier refusal of the recipient counts, too.
+     */
     const struct refusal *of_recipient = NULL;
     if (next_child == CHILD_UNKNOWN) {
-        of_recipient = refused_hosts_find_awaited(shared, keys[REFUSED], recipient);
+        of_recipient = refused_hosts_find_awaited(shared, list_keys[REFUSED_HOSTS], recipient);
     }
     const bool waits = child.awaited[0] != '\0' ||
                        (of_recipient != NULL && strcasecmp(of_recipient->host, host) != 0);
@@ -295,8 +310,9 @@ static bool is_name_garbled(const char *host) {
     return !isalnum((unsigned char)host[0]) || strchr(host, ':') != NULL;
 }
 
-/* Return a regular expression that has the names of all rows of this list between two texts. If it
- * cannot name them all, return `match_all`, because an early retry is better than a bounce. */
+/* Return a regular expression: `before`, the names in a list separated by "|", and `after`. It is
+ * valid until the next call. If it cannot have all names, return `match_all`, because an early
+ * retry is better than a bounce. */
 static const char *regex_of_refusals(enum list list, const char *before, const char *after,
                                      const char *match_all) {
     /* PCRE needs two bytes for each character, and refuses more than 64 KiB. */
@@ -307,8 +323,8 @@ static const char *regex_of_refusals(enum list list, const char *before, const c
     }
 
     size_t length = 0;
-    for (const struct refusal *refusal = next_row(list, NULL); refusal != NULL;
-         refusal = next_row(list, refusal)) {
+    for (const struct refusal *refusal = next_in_list(list, NULL); refusal != NULL;
+         refusal = next_in_list(list, refusal)) {
         if (is_name_garbled(refusal->host) ||
             length + ESCAPED_HOST_BYTES + AFFIX_BYTES >= sizeof text) {
             return match_all;
@@ -332,10 +348,10 @@ static const char *regex_of_refusals(enum list list, const char *before, const c
 
 const char *refused_hosts_retry_regex(void) {
     /* A new Exim puts an IP address in brackets. "/" and the interface follow, if one is set. */
-    return regex_of_refusals(UNASKED, "^\\*@\\[?(?:", ")\\]?(?![^/])", "^\\*@");
+    return regex_of_refusals(UNASKED_HOSTS, "^\\*@\\[?(?:", ")\\]?(?![^/])", "^\\*@");
 }
 
 const char *refused_domains_retry_regex(void) {
     /* If a recipient begins with neither a letter nor a digit, Exim matches "<SENDER>" instead. */
-    return regex_of_refusals(DOMAINS, "^.*@(?:", ")(?!.)|^(?:\\*@)?<", "^");
+    return regex_of_refusals(WAITING_DOMAINS, "^.*@(?:", ")(?!.)|^(?:\\*@)?<", "^");
 }

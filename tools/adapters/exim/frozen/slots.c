@@ -1,14 +1,18 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Acquire and release the slots of one Exim delivery process.
+ * Acquire and release the slots of one Exim process, for configurations from before 0.4.0.
  *
- * Exim can pass a connection to another process. So each slot belongs to a descriptor, which that
- * process inherits with the connection. The slot is free when the last process has closed the
- * descriptor or has ended.
+ * Exim's *parent* forks a *child* for each batch of addresses, which tries a list of hosts. The
+ * child acquires a slot before it connects. If it can, it counts its message only when a receiver
+ * has greeted, so that an unreachable address uses up no rate.
+ *
+ * Exim can pass a connection to another process. So each slot belongs to a descriptor, `held.keep`,
+ * which that process inherits with the connection. The slot is free when the last process has
+ * closed the descriptor or has ended.
  *
  * Exim 4.99 and later send the connection to the parent instead, over a socket, and without an
- * event. So the parent makes a box for each child: a pair of sockets. The child puts a copy of the
- * descriptor into it, and takes that out when it has closed the connection. Otherwise, the copy
+ * event. So the parent makes a *box* for each child: a pair of sockets. The child puts a copy of
+ * the descriptor into it, and takes that out when it has closed the connection. Otherwise, the copy
  * keeps the slot until the parent and its later children have ended.
  */
 #include <ctype.h>
@@ -32,37 +36,39 @@ enum { SLOTS_MAX = 16 }; /* a process that receives mail may call out to verify 
 
 /* dlfunc has no place for data, so this is global. */
 static struct slot {
-    struct held_slot held;   /* keep 0: none */
-    char remote[TEXT_BYTES]; /* address and port */
+    struct held_slot held;   /* the entry is free if held.keep is 0 */
+    char remote[TEXT_BYTES]; /* "ADDRESS PORT" of the receiver */
 } slots[SLOTS_MAX];
-static int64_t waited_ms;         /* all waits of this process */
-static char reported[HOST_BYTES]; /* a host whose reply counts already; empty: none */
+static int64_t waited_ms;              /* the sum of all waits of this process */
+static char reported_host[HOST_BYTES]; /* whose reply was reported already; empty: none */
 
 /* The message of a child, over its attempts: see tools/adapters/lib/service/booking.h. */
 static struct {
-    struct slot *unused;   /* has had no connection yet; NULL: none */
-    char host[HOST_BYTES]; /* of the last slot */
-    bool is_early;         /* PIPECONNECT: the event of the greeting precedes the connection */
-    bool is_open;          /* a connection has been greeted, and is not closed */
+    struct slot *unconnected; /* the slot that has had no connection yet; NULL: none */
+    char host[HOST_BYTES];    /* of the last slot */
+    bool is_pipelining;       /* Exim pipelines, so the greeting's event precedes the connection */
+    bool is_open;             /* a connection has been greeted, and is not closed */
     unsigned recipients;
-    uint64_t due, counted; /* keys of the rate limits that have yet to count it, and that have */
+    uint64_t due_key; /* message_key of the limits that have yet to count the message; 0: none */
+    uint64_t counted_key; /* message_key of the limits that have counted it; 0: none */
 } attempt;
 
 enum { BOXES_MAX = 256 };
-static int boxes[BOXES_MAX]; /* the ends to read, of earlier children */
+enum { READ_END, WRITE_END }; /* of a box */
+static int boxes[BOXES_MAX];  /* the read ends of the boxes of earlier children */
 static size_t box_count;
-static int box[2] = {-1, -1}; /* of the next child, or of this one: the ends to read and to write */
-static pid_t box_maker;
+static int box[2] = {-1, -1}; /* of the next child, or in a child its own */
+static pid_t box_maker;       /* the parent; it puts nothing into a box itself */
 
 void slots_prepare_for_fork(void) {
     char byte;
     size_t kept = 0;
 
     /* Keep the box of the last child, and close those that are no longer needed. */
-    if (box[0] >= 0 && box_count < BOXES_MAX) { /* otherwise, it stays open */
-        boxes[box_count++] = box[0];
+    if (box[READ_END] >= 0 && box_count < BOXES_MAX) { /* otherwise, it stays open */
+        boxes[box_count++] = box[READ_END];
     }
-    (void)close(box[1]);
+    (void)close(box[WRITE_END]);
     for (size_t i = 0; i < box_count; i++) {
         if (recv(boxes[i], &byte, 1, MSG_PEEK | MSG_DONTWAIT) == 0) {
             (void)close(boxes[i]); /* it is empty, and its child has ended */
@@ -75,36 +81,37 @@ void slots_prepare_for_fork(void) {
     box_maker = getpid();
     /* Not close-on-exec, because the parent can continue with the connection as a new program. */
     if (socketpair(AF_UNIX, SOCK_SEQPACKET, 0, box) != 0) {
-        box[1] = -1;
-        box[0] = -1;
+        box[WRITE_END] = -1;
+        box[READ_END] = -1;
     }
 }
 
 /* Put a copy of a descriptor into the box. A child has one connection at a time. */
-static void send_slot_descriptor_to_parent(int keep) {
+static void put_descriptor_into_box(int keep) {
     char byte = 0;
     if (box_maker != getpid()) {
-        (void)fd_passing_send(box[1], &byte, 1, keep, MSG_DONTWAIT | MSG_NOSIGNAL);
+        (void)fd_passing_send(box[WRITE_END], &byte, 1, keep, MSG_DONTWAIT | MSG_NOSIGNAL);
     }
 }
 
 /* Close the copy in the box. The kernel does that if a message is read without its descriptor. */
-static void clear_stashed_descriptor(void) {
+static void empty_box(void) {
     char byte;
     if (box_maker != getpid()) {
-        (void)recv(box[0], &byte, 1, MSG_DONTWAIT);
+        (void)recv(box[READ_END], &byte, 1, MSG_DONTWAIT);
     }
 }
 
-/* Is waiting for so long in vain? If a rate limit is to blame, log when mail can leave. A process
- * delivers one message, so it does that once. */
-static bool waiting_is_futile(const struct call *look, int64_t wait_ms) {
+/* Return whether a wait of `wait_ms` would be in vain. If a rate limit is the reason, also log when
+ * mail can leave. A process delivers one message, so it logs that once.
+ * @param explained  has the result of call_explain() */
+static bool check_and_log_futile_wait(const struct call *explained, int64_t wait_ms) {
     static bool logged;
     char line[2 * TEXT_BYTES];
 
-    const struct bound *futile = limits_find_futile(&look->limits, wait_ms);
+    const struct bound *futile = limits_find_futile(&explained->limits, wait_ms);
     if (futile != NULL && !futile->is_closed && !logged) {
-        const char *counter = look->why.counter[futile->index].counter;
+        const char *counter = explained->why.counter[futile->index].counter;
         const int64_t retry_s = (futile->retry_ms + 999) / 1000;
         (void)snprintf(line, sizeof line, "mail waits for %s: the next can begin in %" PRId64 " s",
                        counter, retry_s);
@@ -136,7 +143,7 @@ int slot_check_available(const struct settings *settings,
         return result;
     }
 
-    if (waiting_is_futile(&call, settings->wait_ms)) {
+    if (check_and_log_futile_wait(&call, settings->wait_ms)) {
         return SLOTSHARE_FULL;
     }
     return has_too_many_waiters(settings, &call.why) ? SLOTSHARE_FULL : SLOTSHARE_OK;
@@ -145,9 +152,9 @@ int slot_check_available(const struct settings *settings,
 /* A call with more arguments and results. safe_call() passes the address of the first member. */
 struct attempt_call {
     struct call call;
-    const char *alias;
-    uint64_t retry_ms;
-    char counter[SLOTSHARE_COUNTER_MAX + 1]; /* the counter that it waits for */
+    const char *alias; /* for call_resolve_alias() */
+    uint64_t retry_ms; /* from call_count_message(): when to try again; UINT64_MAX: unknown */
+    char counter[SLOTSHARE_COUNTER_MAX + 1]; /* the argument of call_count_acquires() */
     uint64_t acquires;                       /* how often that counter has been acquired */
 };
 
@@ -160,8 +167,8 @@ static int call_resolve_alias(struct call *call) {
 /* As call_acquire(), without counting a message. */
 static int call_acquire_connection(struct call *call) {
     struct held_slot *held = &call->held;
-    const int result =
-        slotshare_acquire_until(call->handle, &call->connection, &held->slot, call->wait_ms, -1);
+    const int result = slotshare_acquire_until(call->handle, &call->connection, &held->slot,
+                                               call->wait_ms, /* fd = */ -1);
     if (result == SLOTSHARE_OK) {
         held->keep = slotshare_leave(call->handle);
         if (held->keep >= 0) { /* slotshare_leave() has used up the handle */
@@ -195,21 +202,21 @@ struct slotshare_connection names_for_limits(const struct settings *settings,
 
 static void release_slot(const struct settings *settings, struct slot *slot) {
     struct call call = {.held = slot->held};
-    clear_stashed_descriptor();
+    empty_box();
     (void)call_segment_and_log_errors(settings, &call, call_release);
     (void)close(call.held.keep);
 
     slot->held.keep = 0;
-    if (slot == attempt.unused) {
-        attempt.unused = NULL;
-        attempt.due = 0;
+    if (slot == attempt.unconnected) {
+        attempt.unconnected = NULL;
+        attempt.due_key = 0;
     }
 }
 
 /* Will Exim have an event for the greeting? Not with TLS on connect, which uses other ports. */
 static bool can_count_at_greeting(const char *ends) {
     const char *port = strrchr(ends, ' ');
-    if (!is_transport_process() || attempt.is_early || port == NULL) {
+    if (!is_transport_process() || attempt.is_pipelining || port == NULL) {
         return false;
     }
     return strcmp(port, " 25") == 0 || strcmp(port, " 587") == 0 || strcmp(port, " 2525") == 0;
@@ -221,19 +228,21 @@ static bool is_second_connection(const char *host) {
 }
 
 /* Return how long a request for a slot can wait, in ms.
- * @param look  has explained its limits */
-static int choose_wait_time_ms(const struct settings *settings, const struct call *look,
+ * @param explained  has the result of call_explain() */
+static int choose_wait_time_ms(const struct settings *settings, const struct call *explained,
                                bool is_counted) {
     /* A second connection to the same host follows a failure of TLS, or of the host's first
      * address. It waits longer, because without it the next queue run would only repeat the first.
      */
     enum { SECOND_CONNECTION_MS = 60000 };
-    const struct slotshare_explanation *why = &look->why;
-    const bool is_second = is_second_connection(look->connection.host);
+    enum { NO_TIMEOUT = -1 };
+    const struct slotshare_explanation *why = &explained->why;
+    const bool is_second = is_second_connection(explained->connection.host);
     const int64_t wait_ms = is_second ? SECOND_CONNECTION_MS : settings->wait_ms - waited_ms;
 
-    const bool is_futile = waiting_is_futile(look, is_counted ? -1 : wait_ms);
-    /* The first check can have let this mail pass because of a later host. */
+    /* A counted message needs no rate, so only a closed limit makes its wait futile. */
+    const bool is_futile = check_and_log_futile_wait(explained, is_counted ? NO_TIMEOUT : wait_ms);
+    /* The check before routing can have let this mail pass because of a later host. */
     const bool is_crowded =
         !is_second && settings->waiters != 0 && has_too_many_waiters(settings, why);
 
@@ -243,12 +252,16 @@ static int choose_wait_time_ms(const struct settings *settings, const struct cal
     return (int)wait_ms;
 }
 
+/* Is a limit of the connection closed? This writes a new explanation into `call`. */
 static bool is_closed_now(const struct settings *settings, struct call *call) {
     return call_segment_and_log_errors(settings, call, call_explain) == SLOTSHARE_OK &&
            limits_find_closed(&call->limits) != NULL;
 }
 
-/* Wait for a slot as new mail does: see BURST_SLICE_MS. */
+/* Wait for a slot in slices of BURST_SLICE_MS, but only while the limit that refuses keeps giving
+ * slots to others, and no limit is closed.
+ * @param function  acquires the slot
+ * @return as `function` */
 static int wait_while_slots_turn_over(const struct settings *settings, struct attempt_call *take,
                                       int (*function)(struct call *)) {
     struct call *call = &take->call;
@@ -256,7 +269,7 @@ static int wait_while_slots_turn_over(const struct settings *settings, struct at
     int result = SLOTSHARE_FULL;
 
     memcpy(take->counter, call->why.counter[call->why.decisive].counter, sizeof take->counter);
-    take->acquires = UINT64_MAX;
+    take->acquires = UINT64_MAX; /* differs from any count, so the first slice always runs */
     for (int64_t left = call->wait_ms; result == SLOTSHARE_FULL && left > 0;
          left = end - clock_ms()) {
         const uint64_t before = take->acquires;
@@ -274,7 +287,8 @@ static int wait_while_slots_turn_over(const struct settings *settings, struct at
     return result;
 }
 
-/* Try without a wait first, because count_acquires() reads the whole table. */
+/* Acquire a slot for a delivery that no queue runner has started. Try without a wait first, because
+ * count_acquires() reads the whole table. */
 static int acquire_for_new_mail(const struct settings *settings, struct attempt_call *take,
                                 int (*function)(struct call *)) {
     struct call *call = &take->call;
@@ -293,7 +307,9 @@ static int acquire_for_new_mail(const struct settings *settings, struct attempt_
     return wait_while_slots_turn_over(settings, take, function);
 }
 
-/* Acquire a slot, and count the message with it unless it is counted, or can be counted later. */
+/* Acquire a slot into take->call.held, and count the message with it unless it is counted, or can
+ * be counted at the greeting. Note in `attempt` which of these applies.
+ * @return as slotshare_acquire_for() */
 static int acquire_slot_with_wait(const struct settings *settings, struct attempt_call *take,
                                   bool may_count_later) {
     struct call *call = &take->call;
@@ -302,8 +318,9 @@ static int acquire_slot_with_wait(const struct settings *settings, struct attemp
         return result;
     }
 
+    /* Decide when the message is counted: it has been, or with the slot, or at the greeting. */
     const uint64_t key = call->limits.message_key;
-    const bool is_counted = is_transport_process() && key != 0 && key == attempt.counted;
+    const bool is_counted = is_transport_process() && key != 0 && key == attempt.counted_key;
     const bool must_be_counted = key != 0 && !is_counted;
     const bool counts_later = may_count_later && must_be_counted && call->limits.can_count_later;
     call->wait_ms = choose_wait_time_ms(settings, call, is_counted);
@@ -329,9 +346,9 @@ static int acquire_slot_with_wait(const struct settings *settings, struct attemp
         return result;
     }
 
-    attempt.due = counts_later ? key : 0;
+    attempt.due_key = counts_later ? key : 0;
     if (!counts_later && key != 0) {
-        attempt.counted = key;
+        attempt.counted_key = key;
     }
     return SLOTSHARE_OK;
 }
@@ -341,10 +358,10 @@ static bool can_reuse_slot(const struct slot *slot, const char *host, const char
     if (slot == NULL || strcmp(attempt.host, host) != 0) {
         return false;
     }
-    return attempt.due == 0 || can_count_at_greeting(ends);
+    return attempt.due_key == 0 || can_count_at_greeting(ends);
 }
 
-/* @return slots + SLOTS_MAX: all are in use */
+/* @return a free entry of `slots`; the end of that array if all are in use */
 static struct slot *find_unused_entry(void) {
     struct slot *slot = slots;
     while (slot < slots + SLOTS_MAX && slot->held.keep != 0) {
@@ -353,24 +370,25 @@ static struct slot *find_unused_entry(void) {
     return slot;
 }
 
-/* Have others used the capacity on which a message relies that is yet to be counted? */
-static bool is_capacity_gone(const struct settings *settings, struct call *look) {
-    return attempt.due != 0 &&
-           call_segment_and_log_errors(settings, look, call_explain) == SLOTSHARE_OK &&
-           !look->limits.can_count_later;
+/* If the message is yet to be counted, have others used up the capacity that it needs for that?
+ * @param explained  gets the result of call_explain() */
+static bool is_capacity_gone(const struct settings *settings, struct call *explained) {
+    return attempt.due_key != 0 &&
+           call_segment_and_log_errors(settings, explained, call_explain) == SLOTSHARE_OK &&
+           !explained->limits.can_count_later;
 }
 
 int slot_acquire(const struct settings *settings, const struct slotshare_connection *connection,
                  unsigned recipients, const char *ends) {
     const char *host = connection->host != NULL ? connection->host : "";
-    struct slot *slot = attempt.unused;
+    struct slot *slot = attempt.unconnected;
 
-    reported[0] = '\0';
+    reported_host[0] = '\0';
     if (can_reuse_slot(slot, host, ends)) {
-        clear_stashed_descriptor();
+        empty_box();
     } else {
         /* Release the slots of connections that could not be opened. */
-        slots_release_closed(settings, connection, NULL);
+        slots_release_closed(settings, connection, /* closed = */ NULL);
         slot = find_unused_entry();
         if (slot == slots + SLOTS_MAX) {
             return SLOTSHARE_FULL;
@@ -378,46 +396,50 @@ int slot_acquire(const struct settings *settings, const struct slotshare_connect
 
         const struct call call = {.connection = *connection, .recipients = recipients, .until = -1};
         struct attempt_call take = {.call = call};
-        struct attempt_call look = {.call = call};
+        struct attempt_call second_take = {.call = call};
+
         int result = acquire_slot_with_wait(settings, &take, can_count_at_greeting(ends));
         slot->held = take.call.held;
-        if (result == SLOTSHARE_OK && is_capacity_gone(settings, &look.call)) {
+        if (result == SLOTSHARE_OK && is_capacity_gone(settings, &second_take.call)) {
             /* Wait again, and count the message with the slot this time. */
             release_slot(settings, slot);
-            result = acquire_slot_with_wait(settings, &look, false);
-            slot->held = look.call.held;
+            result = acquire_slot_with_wait(settings, &second_take, /* may_count_later = */ false);
+            slot->held = second_take.call.held;
         }
         if (result != SLOTSHARE_OK) {
-            attempt.due = 0;
+            attempt.due_key = 0;
             return result;
         }
-        /* A program that gets the connection must inherit the slot. This cannot fail. */
+
+        /* A program that gets the connection must inherit the slot, so clear FD_CLOEXEC. This
+         * cannot fail. */
         (void)fcntl(slot->held.keep, F_SETFD, 0);
     }
 
-    send_slot_descriptor_to_parent(slot->held.keep);
+    put_descriptor_into_box(slot->held.keep);
     (void)snprintf(slot->remote, sizeof slot->remote, "%s", find_remote_endpoint(ends));
 
     /* A child must not inherit the host of a call-out. */
     (void)snprintf(attempt.host, sizeof attempt.host, "%s", is_transport_process() ? host : "");
-    attempt.unused = is_transport_process() ? slot : NULL;
+    attempt.unconnected = is_transport_process() ? slot : NULL;
     attempt.recipients = recipients;
     return SLOTSHARE_OK;
 }
 
 /* Count the message. While a rate limit refuses it, try again if that can succeed before `end`. */
-static int count_message_before(const struct settings *settings, struct attempt_call *count,
+static int count_message_before(const struct settings *settings, struct attempt_call *counting,
                                 int64_t end) {
     enum { POLL_MS = 20 };
 
     for (;;) {
-        const int result = call_segment_and_log_errors(settings, &count->call, call_count_message);
+        const int result =
+            call_segment_and_log_errors(settings, &counting->call, call_count_message);
         if (result != SLOTSHARE_FULL) {
             return result;
         }
 
         const int64_t now = clock_ms();
-        const int64_t retry_ms = count->retry_ms != UINT64_MAX ? (int64_t)count->retry_ms : 0;
+        const int64_t retry_ms = counting->retry_ms != UINT64_MAX ? (int64_t)counting->retry_ms : 0;
         if (now + retry_ms >= end) {
             return SLOTSHARE_FULL;
         }
@@ -428,40 +450,41 @@ static int count_message_before(const struct settings *settings, struct attempt_
 int slot_on_smtp_greeting(const struct settings *settings,
                           const struct slotshare_connection *connection) {
     enum { WAIT_MS = 5000 };
-    const struct slot *slot = attempt.unused;
+    const struct slot *slot = attempt.unconnected;
     if (slot == NULL || !process_has_connection_to(slot->remote)) {
-        /* smtp:ehlo follows smtp:connect in each session. Any other event has no connection yet. */
-        if (!attempt.is_early) {
-            attempt.is_early = is_transport_process() && !attempt.is_open;
+        /* Either this is smtp:ehlo, which follows smtp:connect in an open session, or the event
+         * has come before its connection. */
+        if (!attempt.is_pipelining) {
+            attempt.is_pipelining = is_transport_process() && !attempt.is_open;
         }
         return SLOTSHARE_OK;
     }
 
-    const uint64_t due = attempt.due;
+    const uint64_t due_key = attempt.due_key;
     const int64_t end = clock_ms() + MIN(settings->wait_ms, WAIT_MS);
-    struct attempt_call count = {
+    struct attempt_call counting = {
         .call = {.connection = *connection, .held = slot->held, .recipients = attempt.recipients}};
 
-    attempt.unused = NULL;
-    attempt.due = 0;
+    attempt.unconnected = NULL;
+    attempt.due_key = 0;
     attempt.is_open = true;
-    if (due == 0) {
+    if (due_key == 0) {
         return SLOTSHARE_OK;
     }
 
-    const int result = count_message_before(settings, &count, end);
+    const int result = count_message_before(settings, &counting, end);
     if (result == SLOTSHARE_OK) {
-        attempt.counted = due;
+        attempt.counted_key = due_key;
     }
     return result;
 }
 
 void slot_on_connection_failure(const struct settings *settings,
                                 const struct slotshare_connection *connection) {
-    if (attempt.unused != NULL) {
-        clear_stashed_descriptor();
+    if (attempt.unconnected != NULL) {
+        empty_box();
     } else {
-        slots_release_closed(settings, connection, NULL);
+        slots_release_closed(settings, connection, /* closed = */ NULL);
     }
 }
 
@@ -478,7 +501,7 @@ void slot_report_smtp_reply(const struct settings *settings,
                             const char *digits) {
     struct call call = {.connection = *connection};
     const char *host = connection->host != NULL ? connection->host : "";
-    if (host[0] != '\0' && strcmp(host, reported) == 0) {
+    if (host[0] != '\0' && strcmp(host, reported_host) == 0) {
         return;
     }
 
@@ -491,7 +514,7 @@ void slot_report_smtp_reply(const struct settings *settings,
         call.reply = colon + 2;
         const int meaning = call_segment_and_log_errors(settings, &call, call_report_closed);
         if (meaning > SLOTSHARE_REPLY_OTHER) {
-            (void)snprintf(reported, sizeof reported, "%s", host);
+            (void)snprintf(reported_host, sizeof reported_host, "%s", host);
         }
         return;
     }
@@ -510,6 +533,7 @@ static void wait_for_receiver_to_close(const struct slot *slot, const char *clos
     (void)snprintf(text, sizeof text, "%.*s%s", (int)(find_remote_endpoint(closed) - closed),
                    closed, slot->remote);
 
+    /* Poll, with pauses that double. */
     while (connection_parse_endpoints(&ends, text) &&
            connection_state(&ends) == CONNECTION_CLOSING && clock_ms() < end) {
         (void)nanosleep(&pause, NULL);
