@@ -191,7 +191,7 @@ static const char *on_tcp_connect(const struct settings *settings,
                                   const struct slotshare_connection *connection, const char *ends,
                                   const char *local_part) {
     (void)snprintf(recipient, sizeof recipient, "%s@%s", local_part, connection->domain);
-    /* Only a forced delivery skips hold_domains. */
+    /* A forced delivery skips hold_domains. */
     const bool is_forced =
         recipient_count_get(&seen_addresses, /* message = */ NULL, connection->domain) == 0;
     refused_hosts_on_connect(connection->host, ends);

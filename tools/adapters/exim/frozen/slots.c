@@ -240,7 +240,7 @@ static int choose_wait_time_ms(const struct settings *settings, const struct cal
     const bool is_second = is_second_connection(explained->connection.host);
     const int64_t wait_ms = is_second ? SECOND_CONNECTION_MS : settings->wait_ms - waited_ms;
 
-    /* A counted message needs no rate, so only a closed limit makes its wait futile. */
+    /* For a message that is counted already, only a closed limit makes the wait futile. */
     const bool is_futile = check_and_log_futile_wait(explained, is_counted ? NO_TIMEOUT : wait_ms);
     /* The check before routing can have let this mail pass because of a later host. */
     const bool is_crowded =

@@ -1,6 +1,13 @@
 /* SPDX-License-Identifier: MIT */
-/* Price each batch of a delivery, by the recipients of its domain that are not counted yet. If none
- * are left or known, or the limits differ or are closed, a batch costs its largest size. */
+/*
+ * Price each batch of a delivery, so that the recipients in one domain are counted only once.
+ *
+ * A *batch* is the addresses that one transport process of Exim sends, and its *price* is the
+ * number of recipients that the limits count for it. A batch costs the largest size that it can
+ * have, but no more than the recipients of its domain that are not counted yet. That bound is
+ * dropped if no recipients are left or known, if a limit is closed, or if the first batch had other
+ * limits.
+ */
 #include "tools/adapters/exim/service/account.h"
 
 #include "base/macros.h"
@@ -18,7 +25,7 @@ void account_begin_delivery(struct account *account, pid_t parent, unsigned rout
 
 struct cost account_price(const struct account *account, const struct limits_view *limits,
                           unsigned max_recipients, unsigned ahead) {
-    const unsigned already_counted = account->begun + ahead;
+    const unsigned already_counted = account->counted + ahead;
     struct cost cost = {.recipients = max_recipients};
     if (account->recipients == 0 || limits_find_closed(limits) != NULL) {
         return cost;
@@ -34,8 +41,8 @@ struct cost account_price(const struct account *account, const struct limits_vie
 
 void account_note_counted(struct account *account, const struct limits_view *limits,
                           struct cost cost) {
-    if (account->begun == 0) {
+    if (account->counted == 0) {
         account->message_key = limits->message_key;
     }
-    account->begun += cost.recipients;
+    account->counted += cost.recipients;
 }

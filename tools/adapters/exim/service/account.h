@@ -11,11 +11,11 @@
 
 /** About one delivery. All 0: nothing is known. */
 struct account {
-    pid_t parent;
-    unsigned recipients; /**< at most so many were left when it began; 0: unknown */
-    unsigned delivered;
-    unsigned begun;       /**< the recipients that are counted */
-    uint64_t message_key; /**< of the limits that the first of `begun` has had */
+    pid_t parent;         /**< the process of Exim that makes the delivery */
+    unsigned recipients;  /**< at most so many were left when it began; 0: unknown */
+    unsigned delivered;   /**< the recipients that Exim has reported as delivered */
+    unsigned counted;     /**< the recipients that are counted */
+    uint64_t message_key; /**< identifies the limits that have counted the first batch */
 };
 
 /** Begin a delivery.
@@ -29,5 +29,6 @@ void account_begin_delivery(struct account *account, pid_t parent, unsigned rout
 struct cost account_price(const struct account *account, const struct limits_view *limits,
                           unsigned max_recipients, unsigned ahead);
 
+/** Note that `limits` have counted a batch at this cost. */
 void account_note_counted(struct account *account, const struct limits_view *limits,
                           struct cost cost);

@@ -1,5 +1,12 @@
 /* SPDX-License-Identifier: MIT */
-/* Keep a record of each transport, and turn Exim's events about it into one outcome. */
+/*
+ * Turn Exim's events about a batch of addresses into one outcome for the statistics of the mail.
+ *
+ * Exim's parent process forks a transport for each batch. An *attempt* is the record of one
+ * transport, and is in a list of its parent. It begins when the transport turns to its first host.
+ * It is accepted and freed when the parent reports a delivered recipient that can belong to it. If
+ * it is still there when the parent ends, its failure is recorded, if it has one.
+ */
 #include "tools/adapters/exim/service/attempt.h"
 
 #include <stdio.h>
@@ -9,14 +16,16 @@
 
 #include "tools/adapters/socket/base/outcome.h"
 
+#define NO_FAILURE MAIL_OUTCOMES /* the number of outcomes, and so none of them */
+
 /* What one transport has done with its batch. The names are those of its latest host. */
 struct attempt {
     struct attempt *next;
     pid_t transport;
-    enum mail_outcome failure; /* MAIL_OUTCOMES: none so far */
+    enum mail_outcome failure; /* or NO_FAILURE */
     int64_t undeferred;        /* recipients that this host may accept */
-    bool is_greeted;           /* by this host */
-    bool may_be_accepted;      /* by an earlier host */
+    bool is_greeted;           /* this host has greeted the transport */
+    bool may_be_accepted;      /* an earlier host may have accepted some recipients */
     int64_t queued_ms;
     char binding[SLOTSHARE_BINDING_MAX + 1], domain[HOST_BYTES], host[HOST_BYTES];
     char alias[HOST_BYTES], message[MESSAGE_BYTES], reply[MAIL_REPLY_BYTES];
@@ -55,7 +64,7 @@ static struct attempt *find_ended_attempt(const struct service *service,
         if (!may_have_delivered(service, attempt, request)) {
             continue;
         }
-        if (best == NULL || attempt->failure == MAIL_OUTCOMES) {
+        if (best == NULL || attempt->failure == NO_FAILURE) {
             best = attempt;
         }
     }
@@ -64,8 +73,8 @@ static struct attempt *find_ended_attempt(const struct service *service,
 
 /* A bounce is reported by the parent, and any other failure by the transport. */
 static struct attempt *find_attempt_of_failure(const struct service *service,
-                                               const struct client *client, bool is_final) {
-    if (is_final) {
+                                               const struct client *client, bool is_bounce) {
+    if (is_bounce) {
         return find_ended_attempt(service, &client->request);
     }
     return find_attempt_of_transport(service, client);
@@ -85,7 +94,7 @@ void attempt_note_host(struct service *service, const struct client *client,
         if (attempt == NULL) {
             return;
         }
-        *attempt = (struct attempt){.transport = client->pid, .failure = MAIL_OUTCOMES};
+        *attempt = (struct attempt){.transport = client->pid, .failure = NO_FAILURE};
         LL_PREPEND(parent->attempts, attempt);
     }
 
@@ -93,7 +102,7 @@ void attempt_note_host(struct service *service, const struct client *client,
     if (attempt->undeferred > 0 && attempt->failure == MAIL_DEFERRED) {
         attempt->may_be_accepted = true;
     }
-    attempt->undeferred = estimate_recipients(facts, 1);
+    attempt->undeferred = estimate_recipients(facts, /* min_recipients = */ 1);
     attempt->is_greeted = false;
 
     COPY(attempt->binding, request->to.binding);
@@ -118,27 +127,10 @@ void attempt_note_refusal(const struct service *service, const struct client *cl
     }
 }
 
-void attempt_note_failure(const struct service *service, const struct client *client,
-                          const char *event) {
-    const char *reply = client->request.reply;
-    const bool is_final = strcmp(event, "msg:fail:delivery") == 0;
-    struct attempt *attempt = find_attempt_of_failure(service, client, is_final);
-    if (attempt == NULL || (is_final && reply == NULL)) {
-        return;
-    }
-
-    if (reply != NULL) {
-        attempt->failure = outcome_of_refusal(reply);
-        COPY(attempt->reply, reply);
-    } else if (attempt->is_greeted) {
-        attempt->failure = MAIL_DEFERRED;
-    } else if (attempt->failure == MAIL_OUTCOMES) {
-        attempt->failure = MAIL_UNREACHABLE;
-    }
-
-    /* msg:host:defer and msg:defer fail the whole batch. The others fail one recipient, but
-     * msg:rcpt:defer only repeats an earlier event. After 452, Exim can offer the recipient again
-     * in the same connection (smtp.c:1359). */
+/* Subtract the recipients that an event has failed. msg:host:defer and msg:defer fail the whole
+ * batch. The others fail one recipient, but msg:rcpt:defer only repeats an earlier event. After
+ * 452, Exim can offer the recipient again in the same connection (smtp.c:1359). */
+static void count_failed_recipients(struct attempt *attempt, const char *event, const char *reply) {
     if (strcmp(event, "msg:host:defer") == 0 || strcmp(event, "msg:defer") == 0) {
         attempt->undeferred = 0;
     } else if (strcmp(event, "msg:rcpt:defer") != 0 &&
@@ -147,11 +139,33 @@ void attempt_note_failure(const struct service *service, const struct client *cl
     }
 }
 
+void attempt_note_failure(const struct service *service, const struct client *client,
+                          const char *event) {
+    const char *reply = client->request.reply;
+    const bool is_bounce = strcmp(event, "msg:fail:delivery") == 0;
+    struct attempt *attempt = find_attempt_of_failure(service, client, is_bounce);
+    if (attempt == NULL || (is_bounce && reply == NULL)) {
+        return;
+    }
+
+    if (reply != NULL) {
+        attempt->failure = outcome_of_refusal(reply);
+        COPY(attempt->reply, reply);
+    } else if (attempt->is_greeted) {
+        attempt->failure = MAIL_DEFERRED;
+    } else if (attempt->failure == NO_FAILURE) {
+        attempt->failure = MAIL_UNREACHABLE;
+    }
+
+    count_failed_recipients(attempt, event, reply);
+}
+
 bool attempt_has_other_recipients(const struct service *service, const struct client *client,
-                                  bool is_final) {
-    const struct attempt *attempt = find_attempt_of_failure(service, client, is_final);
+                                  bool is_bounce) {
+    const struct attempt *attempt = find_attempt_of_failure(service, client, is_bounce);
     if (attempt == NULL) {
-        return is_final && part_of(&client->request)->account.delivered > 0;
+        /* The first delivered recipient of a batch has freed its attempt. */
+        return is_bounce && part_of(&client->request)->account.delivered > 0;
     }
     return attempt->undeferred > 1 || attempt->may_be_accepted;
 }
@@ -171,13 +185,14 @@ void attempt_note_delivery(struct service *service, const struct request *reques
 void attempts_finish(struct service *service, struct parent *parent) {
     while (parent->attempts != NULL) {
         struct attempt *attempt = parent->attempts;
-        const struct request request = {.verb = "exim",
-                                        .to = {attempt->binding, attempt->domain, attempt->host},
-                                        .alias = attempt->alias[0] != '\0' ? attempt->alias : NULL,
-                                        .message = attempt->message,
-                                        .reply = attempt->reply,
-                                        .queued_ms = attempt->queued_ms};
-        if (attempt->failure != MAIL_OUTCOMES) {
+        const struct request request = {
+            .verb = "exim",
+            .to = {.binding = attempt->binding, .domain = attempt->domain, .host = attempt->host},
+            .alias = attempt->alias[0] != '\0' ? attempt->alias : NULL,
+            .message = attempt->message,
+            .reply = attempt->reply,
+            .queued_ms = attempt->queued_ms};
+        if (attempt->failure != NO_FAILURE) {
             record_outcome(service, &request, attempt->failure);
         }
         parent->attempts = attempt->next;

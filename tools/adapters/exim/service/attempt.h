@@ -12,10 +12,10 @@
 void attempt_note_host(struct service *service, const struct client *client,
                        const struct facts *facts);
 
-/** That host has greeted it. */
+/** The host has greeted the transport. */
 void attempt_note_greeting(const struct service *service, const struct client *client);
 
-/** A limit has refused it that host. */
+/** A limit has refused the transport its host. */
 void attempt_note_refusal(const struct service *service, const struct client *client);
 
 /** Note an event about a failure that no limit has caused. */
@@ -29,6 +29,6 @@ void attempt_note_delivery(struct service *service, const struct request *reques
 void attempts_finish(struct service *service, struct parent *parent);
 
 /** Before a refused recipient is noted: can a host accept others of its batch, or has it done so?
- * @param is_final  the parent reports a bounce */
+ * @param is_bounce  the parent reports a bounce */
 bool attempt_has_other_recipients(const struct service *service, const struct client *client,
-                                  bool is_final);
+                                  bool is_bounce);

@@ -1,9 +1,17 @@
 /* SPDX-License-Identifier: MIT */
-/* What the parent and the transports of a delivery have in common. */
+/*
+ * The records and answers that the parent and the transports of a delivery have in common.
+ *
+ * Each request of Exim comes alone, so the service finds its context by name: the part by the
+ * message's ID and the domain, the notes of a host by its name, and a process by its ID. Parts and
+ * hosts are in caches of a fixed size, so a lookup can return a new, empty record at any time.
+ *
+ * A slot is held by a *lease*. Its *booking* is the capacity in the rate limits that is reserved
+ * for a message until the message is counted.
+ */
 #include "tools/adapters/exim/service/delivery.h"
 
 #include <stdio.h>
-#include <stdlib.h>
 #include <string.h>
 
 #define XXH_INLINE_ALL
@@ -15,6 +23,7 @@
 
 enum { PARTS = 1 << 15, HOSTS = 4096 }; /* the sizes of the caches */
 enum { HOLD_MAX_MS = 15 * 60 * 1000 };  /* longest time for which waiting mail is not routed */
+enum { HOLD_AGE_DIVISOR = 4 };          /* below that, it is held for a quarter of its age */
 
 uint64_t exim_hash(const char *text, uint64_t seed) {
     text = empty_if_null(text);
@@ -36,7 +45,7 @@ struct part *part_of(const struct request *request) {
 /* Routing can name another host next time, so it is repeated at growing intervals. */
 void part_postpone_for_lack_of_slot(const struct request *request) {
     struct part *part = part_of(request);
-    const int64_t hold_ms = request->queued_ms / 4;
+    const int64_t hold_ms = request->queued_ms / HOLD_AGE_DIVISOR;
     const char *host = empty_if_null(request->to.host);
 
     part->is_postponed = true;
@@ -51,7 +60,7 @@ struct host_notes *find_or_add_mx_host_state(const char *host) {
 
     struct host_notes *notes = CACHE_PLACE(hosts, key);
     if (notes->cached.key != key) {
-        *notes = (struct host_notes){.cached = {key, HOST_NOTES_PLAIN}};
+        *notes = (struct host_notes){.cached = {.key = key, .used_at = HOST_NOTES_PLAIN}};
     }
     return notes;
 }
@@ -80,6 +89,8 @@ struct parent *find_parent_delivery_process(const struct service *service,
 
 int64_t estimate_recipients(const struct facts *facts, int64_t min_recipients) {
     const struct part *part = part_of(&facts->request);
+    /* A forced delivery does not count its addresses, but its account can know how many are left.
+     */
     const unsigned in_domain = part->recipients != 0 ? part->recipients : part->account.recipients;
     if (facts->is_single) {
         return 1;
@@ -93,11 +104,11 @@ int64_t estimate_recipients(const struct facts *facts, int64_t min_recipients) {
     return clamp_recipient_count((unsigned)count);
 }
 
-/* Have the same limits counted this transport's message, for another address? */
+/* Have the client's limits counted its message already, when it tried another IP address? */
 static bool is_counted_for_other_address(const struct client *client,
                                          const struct exim_process *process) {
     return process != NULL && client->limits.message_key != 0 &&
-           client->limits.message_key == strtoull(process->transport.counted, NULL, 16);
+           client->limits.message_key == transport_counted_key(&process->transport);
 }
 
 /* Sum up the recipients that leases have reserved for this part, and not yet counted. */
@@ -144,8 +155,10 @@ uint64_t hash_limits_of_request(struct service *service, const struct request *r
     struct limits_view limits;
     if (read_limits_of_request(service, request, &why, &limits) != SLOTSHARE_OK ||
         limits_find_closed(&limits) != NULL) {
-        return 0;
+        return NO_USABLE_LIMITS;
     }
+
+    /* Combine the two keys. The lowest bit keeps the result from being NO_USABLE_LIMITS. */
     return (limits.key + 2 * limits.message_key) | 1;
 }
 
@@ -164,8 +177,8 @@ bool result_defers_mail(const struct request *request, int result) {
     return slotshare_must_hold(result) || request->needs_limits;
 }
 
-/* Answer "no", and name the limit that refuses. If each limit admits by now, or others have
- * reserved it, name the last one. */
+/* Answer "no", and name the limit that refuses. No limit may refuse by now, or other mail may have
+ * reserved the capacity. In that case, name the last limit. */
 static void answer_with_blocking_limit(struct service *service, struct client *client) {
     struct slotshare_explanation why;
     struct limits_view limits;

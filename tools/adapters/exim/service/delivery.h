@@ -1,29 +1,40 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
-/** What the service knows of Exim's deliveries (delivery.c), and the steps of one: see exim.h.
+/**
+ * What the service knows of Exim's deliveries, and the steps of a delivery.
+ *
+ * A *delivery* is one try of Exim to send a queued message. Its *parent* process routes the
+ * addresses, and forks a *transport* process for each *batch*: the addresses that go to the same
+ * hosts together. A *part* is all addresses of a message in one domain. exim.h has the design.
  */
+#include <stdlib.h>
+
 #include "shm/util/cache.h"
 #include "tools/adapters/exim/service/account.h"
 #include "tools/adapters/exim/service/exim.h"
 #include "tools/adapters/socket/line/line_protocol.h"
 
-/** The words of a request. */
+/** The parsed words of one request "exim". */
 struct facts {
     struct request request; /**< without a step's changes; `recipients` is of the whole message */
     struct segment_location place;
-    const char *event, *missing, *mark;
+    const char *event;    /**< the step of the delivery, or one of Exim's own events */
+    const char *missing;  /**< "hold": as `else_hold` */
+    const char *mark;     /**< is accepted, and has no effect */
     const char *data;     /**< Exim's text about a failure */
     const char *address;  /**< the IP address of the receiving host */
     uint64_t address_key; /**< a hash of that address and its host */
     const char *mxs;      /**< all hosts of the domain, if the operator names them */
     const char *source;   /**< the local address that the transport will bind; NULL: unknown */
-    int64_t burst_ms, max_rcpt, port;
-    /* nonzero: yes */
+    int64_t burst_ms; /**< longest wait of a delivery without a queue runner; 0: as for others */
+    int64_t max_rcpt; /**< the most recipients in a batch; 0: unknown */
+    int64_t port;     /**< of the receiving host */
+    /* The rest are flags, for which the parser stores an int64_t. Nonzero: yes. */
     int64_t is_runner;    /**< a queue runner waits for this delivery */
     int64_t is_connected; /**< the process has a connection, or has inherited one */
     int64_t is_refused;   /**< the process remembers a refusal, perhaps of an earlier service */
     int64_t is_single;    /**< the connection has one recipient */
-    int64_t is_callout;
+    int64_t is_callout;   /**< the connection only verifies an address */
     int64_t has_moved;    /**< its last MAIL FROM went to another host */
     int64_t has_outcomes; /**< the configuration reports delivered recipients, as since 0.5.0 */
     int64_t can_start;    /**< `exim -q` has this queue and configuration (starts.h) */
@@ -45,7 +56,7 @@ struct part {
     } oversized;
     /* The rest is about one delivery. */
     pid_t parent;
-    unsigned recipients;   /**< 0: unknown, because the delivery is forced */
+    unsigned recipients;   /**< counted before routing; 0: unknown, as the delivery is forced */
     unsigned greetings;    /**< of receivers, since the last event about an outcome */
     bool is_held;          /**< its addresses are held before routing */
     bool is_postponed;     /**< some of its addresses have had no slot */
@@ -59,48 +70,58 @@ struct part {
     } probe;
 };
 
-enum name_kind { POSTPONED_HOST, REFUSED_HOST, REFUSED_DOMAIN, EXCUSED_HOST };
+/** Why a parent has recorded the name of a host or domain. */
+enum name_kind {
+    POSTPONED_HOST, /**< the parent got no slot for it, and has left the batch in the queue */
+    REFUSED_HOST,   /**< a transport was refused it */
+    REFUSED_DOMAIN, /**< a transport with mail to it was refused a host, or may skip one */
+    EXCUSED_HOST    /**< it has failed, but only for a short time (host_errors.c) */
+};
 
-/** What is known of a process of Exim. */
+/** What is known of a process of Exim. Only the member for its role is used. */
 struct exim_process {
     struct parent {
         /** Hash of the ID of the message that it delivers; 0: this process is no parent. */
         uint64_t message;
         /** List of the hosts and domains that get the short retry rule (retry_rule.c). */
         struct name *names;
-        struct attempt *attempts; /**< those without an outcome yet (attempt.h) */
+        struct attempt *attempts; /**< list of attempts without an outcome (attempt.h) */
         struct bill *bills;       /**< see refund.h */
-        unsigned batches;         /**< those that it has begun */
-        int64_t recipients;       /**< those in the domains that it has come to */
+        unsigned batches;         /**< how many batches it has begun */
+        int64_t recipients;       /**< of all domains for which it has begun a batch */
         bool is_incomplete;       /**< `names` may lack some */
         /** One of its batches has waited for a slot and got none, so the others do not wait. */
         bool waited_in_vain;
         bool is_in_fallback; /**< it has turned to the fallback hosts */
     } parent;
     struct transport {
+        /** How far it is with its current host. The order matters. */
         enum {
             TRANSPORT_UNKNOWN,      /**< its earlier requests went to another service */
             TRANSPORT_CHOOSING,     /**< it has no connection */
-            TRANSPORT_HIDING_ERROR, /**< the same, and other mail must not find its retry record */
+            TRANSPORT_HIDING_ERROR, /**< it has none, and other mail must not find its retry record
+                                     */
             TRANSPORT_CONNECTING    /**< it may connect, or has done so */
         } step;
+        /** Whether it may use its current host. The order matters to transport_is_refused(). */
         enum {
             HOST_ALLOWED,
             HOST_DOUBTFUL, /**< Exim may skip it, because it was refused for another batch */
             HOST_RENEWED,  /**< refused just now, which renews its retry record if it has one */
-            HOST_REFUSED   /**< and so are all further ones */
+            HOST_REFUSED   /**< this host is refused, and so are all further ones */
         } verdict;
         uint64_t address;    /**< hash of the last host address that Exim has considered; 0: none */
         uint64_t greeted_by; /**< the last such address that has greeted it; 0: none */
         int64_t connected_at;       /**< when it was last allowed to connect; 0: never */
         char last_host[HOST_BYTES]; /**< that of its last connection; "": it has had none */
         bool pipelines; /**< it sends commands before the greeting (hosts_pipe_connect) */
-        char counted[sizeof "0123456789abcdef"]; /**< key of the limits that have its message */
-        /** Its recipients, because no event tells that a host has accepted some. */
+        /** The message_key of the limits that have counted its message, in hex; "": none. */
+        char counted[sizeof "0123456789abcdef"];
+        /** Counts of its recipients. No event reports that a host has accepted some. */
         struct envelope {
             int64_t left;     /**< at most so many were undelivered at the last MAIL FROM */
-            int64_t deferred; /**< those of them that this host has deferred */
-            int64_t with_452; /**< those of the latter that it can be offered again */
+            int64_t deferred; /**< how many of `left` this host has deferred */
+            int64_t deferred_with_452; /**< how many of `deferred` Exim can offer again */
         } envelope;
     } transport;
 };
@@ -115,9 +136,19 @@ struct host_notes {
     bool has_alias;  /**< it is Debian's smarthost */
 };
 
+/** Has a limit refused this transport a host? */
+static inline bool transport_is_refused(const struct transport *transport) {
+    return transport->verdict >= HOST_RENEWED;
+}
+
+/** Decode `counted`. @return 0: no limits have counted the transport's message */
+static inline uint64_t transport_counted_key(const struct transport *transport) {
+    return strtoull(transport->counted, NULL, 16);
+}
+
 /* ---- delivery.c ---- */
 
-/** @param text  NULL: "" */
+/** Hash a name. @param text  NULL: "" */
 uint64_t exim_hash(const char *text, uint64_t seed);
 
 /** Find the part of a request. An unknown one replaces one that has not been used for long. */
@@ -126,6 +157,7 @@ struct part *part_of(const struct request *request);
 /** Note that the host of a request has had no slot. */
 void part_postpone_for_lack_of_slot(const struct request *request);
 
+/** Find the notes of a host, or begin new ones. */
 struct host_notes *find_or_add_mx_host_state(const char *host);
 
 /** @return NULL: it is unknown, or has ended */
@@ -135,10 +167,12 @@ struct exim_process *exim_find_process(const struct service *service, pid_t pid)
 struct parent *find_parent_delivery_process(const struct service *service,
                                             const struct request *request);
 
-/** Estimate the recipients of a connection, because Exim names them only if there is one. */
+/** Estimate the recipients of a batch, because Exim names them only if there is one.
+ * @param min_recipients  the fewest that it has, unless the request has the word "single" */
 int64_t estimate_recipients(const struct facts *facts, int64_t min_recipients);
 
-/** The hook `price` of a batch. */
+/** The hook `price` of a batch: return what the limits are to count for it.
+ * @param ahead  a list of leases whose reserved recipients come first */
 struct cost price_batch(const struct service *service, const struct client *client,
                         struct lease *ahead);
 
@@ -150,7 +184,9 @@ void acquire_slot_until_process_exit(struct service *service, struct client *cli
 void record_limits_in_lease(struct service *service, const struct client *client,
                             struct lease *lease);
 
-/** @return a hash of the limits of a request; 0: one of them is closed, or they are unknown */
+enum { NO_USABLE_LIMITS = 0 }; /**< a limit is closed, or the limits are unknown */
+
+/** @return a hash of the limits of a request, or NO_USABLE_LIMITS */
 uint64_t hash_limits_of_request(struct service *service, const struct request *request);
 
 /** Answer why there is no slot. On a host without limits, the answer can be "ok". */
@@ -161,15 +197,21 @@ bool result_defers_mail(const struct request *request, int result);
 
 /* ---- parent.c ---- */
 
-/** As part_of(), and begin its delivery. Another parent means another delivery. */
+/** As part_of(), but reset what is about one delivery if the part has had another parent. */
 struct part *part_in_delivery(const struct request *request, pid_t parent);
 
+/** Answer the event "address": hold the mail, or let Exim route it. */
 void exim_answer_before_routing(struct service *service, struct client *client,
                                 const struct facts *facts);
+
+/** Answer the event "routed": reserve a slot for a batch, or leave the batch in the queue. */
 void exim_answer_after_routing(struct service *service, struct client *client,
                                const struct facts *facts, struct parent *parent);
 
 /* ---- transport.c ---- */
+
+/* These handle the events "host", tcp:connect, smtp:connect and smtp:ehlo, "further", and
+ * tcp:close. Those that wait for a limit answer the client later. */
 
 void exim_answer_before_trying_host(struct service *service, struct client *client,
                                     const struct facts *facts, struct process *process);
@@ -183,9 +225,11 @@ void exim_handle_tcp_close_event(struct service *service, struct process *proces
 
 /* ---- host_errors.c ---- */
 
+/** Note that the address of the request has accepted mail, which ends its outage. */
 void host_errors_note_delivery(const struct facts *facts);
 
-/** Judge the event msg:host:defer, after its reply was reported. @return true: it is excused */
+/** Note the event msg:host:defer, after its reply was reported. If the outage is short, give the
+ * host the short retry rule. @return whether the host gets that rule */
 bool host_errors_excuse(struct service *service, const struct facts *facts,
                         struct transport *transport);
 
@@ -199,12 +243,13 @@ bool vain_waits_cover(struct service *service, const struct request *request);
 
 /* ---- retry_rule.c ---- */
 
+/** Is a host or domain in `names`, for this reason? */
 bool parent_has_host_or_domain(const struct parent *parent, enum name_kind kind, const char *text);
 
-/** @param parent  NULL: do nothing */
+/** Add a host or domain to `names`, unless it is there. @param parent  NULL: do nothing */
 void parent_record_host_or_domain(struct parent *parent, enum name_kind kind, const char *text);
 
 void parent_free_names(struct parent *parent);
 
-/** Listen on the open socket, unless the service does already. A failure is logged. */
+/** Listen on the socket that is open to all users, unless that is done. A failure is logged. */
 void ensure_retry_rule_socket_listens(struct service *service);

@@ -1,6 +1,19 @@
 /* SPDX-License-Identifier: MIT */
-/* Find the domains of a message that can share its batches to a smarthost, and answer Exim's
- * questions about each address. grouping.h defines members and leaders. */
+/*
+ * Find the domains of a message that can share its batches to a smarthost, and answer Exim's
+ * questions about each address.
+ *
+ * A *member* is a domain without limits of its own. If a message is *grouped*, one member, the
+ * *leader*, stands for all members in each request. The parent process of a delivery asks in this
+ * order:
+ *
+ *     sort    for each address: note whether its domain is a member
+ *     routed  for each batch: decide whether the message is grouped, and how large a batch may be
+ *     group   for each address: may it enter the current batch?
+ *
+ * The members of a message form a list, in which each names the one before it. Messages and domains
+ * are in caches of a fixed size, so any link of that list can be forgotten.
+ */
 #include "tools/adapters/exim/service/grouping.h"
 
 #include <stdio.h>
@@ -9,7 +22,7 @@
 #include "base/macros.h"
 #include "tools/adapters/socket/base/backlog.h"
 
-enum { MESSAGES = 1 << 12, DOMAINS = 1 << 14 };
+enum { MESSAGES = 1 << 12, DOMAINS = 1 << 14 }; /* the sizes of the caches */
 
 /* A name that no section mentions. It shows which limits any domain or host would have. */
 static const char any_name[] = "slotshare.invalid";
@@ -23,14 +36,15 @@ static struct message {
     struct routing {
         pid_t parent;
         char last_domain[HOST_BYTES]; /* the head of the list of its domains */
-        unsigned domains, recipients;
+        unsigned domains, recipients; /* how many members there are, and their addresses */
     } routing;
+    /* The batches of the last delivery. */
     struct decision {
         pid_t parent;
-        uint64_t host;         /* hash of the first host for which `is_grouped` holds */
-        unsigned batched;      /* the addresses in all batches so far */
-        unsigned batch_begins; /* that number before the last batch */
-        unsigned batch_size;   /* the most addresses in one; fixed, because transports count it */
+        uint64_t host;           /* hash of the first host for which `is_grouped` holds */
+        unsigned batched;        /* the addresses in all batches so far */
+        unsigned batched_before; /* the value of `batched` when the last batch began */
+        unsigned batch_size;     /* the most addresses in a batch; fixed, as transports count it */
     } decision;
 } messages[MESSAGES];
 
@@ -61,7 +75,7 @@ static struct request with_domain(const struct request *request, const char *dom
     return copy;
 }
 
-/* A batch of several domains names none. */
+/* @param name  NULL: the request is about a batch of several domains, which are all members */
 static bool is_member(const struct message *message, const char *name) {
     if (name == NULL || strcmp(name, message->leader) == 0) {
         return true;
@@ -89,8 +103,9 @@ void grouping_hold_with_leader(const struct request *request) {
 
 /* ---- sorting ---- */
 
-/* Identify the enforced limits of a request. [global] has a default for the connections to each
- * domain, but this one goes to the smarthost. So that is left out, and counts for the leader. */
+/* Return a hash of the enforced limits of a request, without paces. [global] has a default for the
+ * connections to each domain, but this connection goes to the smarthost. So that default is left
+ * out too, and counts only for the leader. */
 static uint64_t key_of_limits(struct service *service, struct request request) {
     struct slotshare_explanation why;
     struct limits_view limits = {0};
@@ -107,17 +122,19 @@ static uint64_t key_of_limits(struct service *service, struct request request) {
     return key;
 }
 
+/* Does the domain of the request have other limits than a domain that no section mentions? */
 static bool has_own_limits(struct service *service, struct request request) {
     return key_of_limits(service, request) !=
            key_of_limits(service, with_domain(&request, any_name));
 }
 
+/* Find or add the record of the client's message. Reset its members if this is another delivery. */
 static struct message *message_in_delivery(const struct client *client) {
     struct message *message = find_message(&client->request);
     if (message == NULL) {
         const uint64_t key = exim_hash(client->request.message, 0);
         message = CACHE_PLACE(messages, key);
-        *message = (struct message){.cached = {key, service_clock()}};
+        *message = (struct message){.cached = {.key = key, .used_at = service_clock()}};
     }
 
     if (message->routing.parent != client->pid) {
@@ -137,7 +154,7 @@ static void note_domain(struct service *service, struct request request, struct 
     }
 
     request.to.host = request.alias != NULL ? request.alias : any_name;
-    domain->cached = (struct cached){key, service_clock()};
+    domain->cached = (struct cached){.key = key, .used_at = service_clock()};
     domain->is_member = !has_own_limits(service, request);
 
     struct routing *routing = &message->routing;
@@ -166,8 +183,8 @@ void grouping_answer_sort(struct service *service, struct client *client) {
 
 /* ---- the decision ---- */
 
-/* Reduce the size of a batch that exceeds a limit of recipients. It then takes half of that limit,
- * so that it need not wait until the limit is quite unused. */
+/* Return `size`, or less if a batch of that size exceeds a limit of recipients. The batch then
+ * takes half of that limit, so that it need not wait until the limit is quite unused. */
 static unsigned size_for_limits(struct service *service, const struct request *request,
                                 unsigned size) {
     struct slotshare_explanation why;
@@ -203,7 +220,10 @@ static bool may_be_grouped(struct service *service, const struct request *reques
     }
 
     const char *name = message->routing.last_domain;
-    for (unsigned i = 0; i < message->routing.domains && name != NULL; i++) {
+    for (unsigned i = 0; i < message->routing.domains; i++) {
+        if (name == NULL) {
+            return false;
+        }
         if (has_own_limits(service, with_domain(request, name))) {
             return false;
         }
@@ -213,7 +233,8 @@ static bool may_be_grouped(struct service *service, const struct request *reques
     return is_list_complete;
 }
 
-/* The leader stays in later deliveries, because its account knows the recipients that are left. */
+/* Choose the leader, and give its part the recipients of all members. A leader stays the same in
+ * later deliveries, because its account knows how many recipients are left. */
 static void give_recipients_to_leader(struct service *service, const struct client *client,
                                       struct message *message) {
     const struct request *request = &client->request;
@@ -227,9 +248,9 @@ static void give_recipients_to_leader(struct service *service, const struct clie
 
     for (const char *name = message->routing.last_domain; name != NULL && *name != '\0';
          name = previous_domain(message, name)) {
-        const struct request follower = with_domain(request, name);
+        const struct request member = with_domain(request, name);
         if (strcmp(name, message->leader) != 0) {
-            backlog_note_slot_granted(service, &follower); /* it waits under the leader's name */
+            backlog_note_slot_granted(service, &member); /* it waits under the leader's name */
         }
     }
 }
@@ -242,6 +263,17 @@ static bool has_members_to_group(const struct message *message, pid_t parent) {
     return message->routing.domains > 1 || message->leader[0] != '\0';
 }
 
+/* Return the most addresses for a batch: all of the members, unless max_rcpt or a limit is lower.
+ */
+static unsigned choose_batch_size(struct service *service, const struct request *request,
+                                  const struct message *message, const struct facts *facts) {
+    unsigned size = message->routing.recipients;
+    if (facts->max_rcpt != 0) {
+        size = MIN(size, (unsigned)facts->max_rcpt);
+    }
+    return size_for_limits(service, request, size);
+}
+
 void grouping_decide(struct service *service, const struct client *client,
                      const struct facts *facts) {
     struct message *message = find_message(&client->request);
@@ -250,28 +282,25 @@ void grouping_decide(struct service *service, const struct client *client,
     }
 
     struct decision *decision = &message->decision;
-    const bool is_first = decision->parent != client->pid;
-    if (is_first) {
+    const bool is_first_batch = decision->parent != client->pid;
+    if (is_first_batch) {
         *decision = (struct decision){.parent = client->pid};
         message->is_grouped = has_members_to_group(message, client->pid);
     }
-    if (message->is_grouped && is_first) {
-        unsigned size = message->routing.recipients;
-        if (facts->max_rcpt != 0) {
-            size = MIN(size, (unsigned)facts->max_rcpt);
-        }
-        decision->batch_size = size_for_limits(service, &client->request, size);
+    if (message->is_grouped && is_first_batch) {
+        decision->batch_size = choose_batch_size(service, &client->request, message, facts);
     }
 
+    /* Each host can have limits of its own, so check again when the host changes. */
     const uint64_t host = exim_hash(client->request.to.host, 0);
     if (message->is_grouped && decision->host != host) {
         message->is_grouped = may_be_grouped(service, &client->request, message);
     }
-    if (message->is_grouped && is_first) {
+    if (message->is_grouped && is_first_batch) {
         give_recipients_to_leader(service, client, message);
     }
     decision->host = host;
-    decision->batch_begins = decision->batched;
+    decision->batched_before = decision->batched;
 }
 
 /* ---- batches ---- */
@@ -299,7 +328,11 @@ bool grouping_has_leader(const struct request *request) {
 /* Leave the members to the next delivery, which sorts them again. */
 static void postpone_members(const struct client *client, const struct message *message) {
     const char *name = message->routing.last_domain;
-    for (unsigned i = 0; i < message->routing.domains && name != NULL; i++) {
+    for (unsigned i = 0; i < message->routing.domains; i++) {
+        if (name == NULL) {
+            return;
+        }
+
         const struct request member = with_domain(&client->request, name);
         (void)part_in_delivery(&member, client->pid);
         part_postpone_for_lack_of_slot(&member);
@@ -318,7 +351,7 @@ void grouping_answer(struct service *service, struct client *client, const struc
     }
 
     /* The limits can have changed while this batch waited for its slot. */
-    const bool is_batch_empty = message->decision.batched == message->decision.batch_begins;
+    const bool is_batch_empty = message->decision.batched == message->decision.batched_before;
     if (message->is_grouped && is_batch_empty &&
         !may_be_grouped(service, &client->request, message)) {
         message->is_grouped = false;
@@ -330,13 +363,15 @@ void grouping_answer(struct service *service, struct client *client, const struc
     }
 
     struct decision *decision = &message->decision;
+    /* The batch is full at its estimated size, or with the last recipient that the account expects.
+     */
     const unsigned expected = part_of(&client->request)->account.recipients;
-    unsigned max_addresses = (unsigned)estimate_recipients(facts, 1);
-    if (decision->batch_begins < expected) {
-        max_addresses = MIN(max_addresses, expected - decision->batch_begins);
+    unsigned max_addresses = (unsigned)estimate_recipients(facts, /* min_recipients = */ 1);
+    if (decision->batched_before < expected) {
+        max_addresses = MIN(max_addresses, expected - decision->batched_before);
     }
 
-    const bool fits = decision->batched - decision->batch_begins < max_addresses;
+    const bool fits = decision->batched - decision->batched_before < max_addresses;
     if (fits) {
         decision->batched++;
     }

@@ -3,10 +3,10 @@
  * Keep a short outage of a host from stopping its mail.
  *
  * After a 421 greeting, or a refused or lost connection, Exim writes a retry record, and skips that
- * address for 15 minutes. Alone, it sends the next message through an open connection, which
- * deletes the record. Our connections carry one message, and a limit exposes a backlog for longer.
- * So the service *excuses* each error in the first SHORT_OUTAGE_MS of an outage: its record gets
- * the retry rule of one second (retry_rule.c).
+ * address for 15 minutes. Without slotshare, it sends the next message through an open connection,
+ * which deletes the record. Our connections carry one message, and a limit exposes a backlog for
+ * longer. So the service *excuses* each error in the first SHORT_OUTAGE_MS of an outage: its record
+ * gets the retry rule of one second (retry_rule.c).
  *
  * An outage begins when its first failed connection was opened, and only a delivery ends it. A host
  * that hangs keeps slots from other mail, so a time-out counts from the last delivery. The
@@ -19,14 +19,15 @@
 #include "tools/adapters/exim/service/delivery.h"
 
 enum {
-    ADDRESSES = 4096,
+    ADDRESSES = 4096,            /* the size of the cache */
     SHORT_OUTAGE_MS = 120000,    /* longer than a receiver's window of a minute */
     OLD_MS = 24 * 60 * 60 * 1000 /* mail of this age gets no excuse */
 };
 
+/* What was last seen of one IP address of a host. Times are in ms. */
 struct address_notes {
     struct cached cached;
-    int64_t delivered_at;
+    int64_t delivered_at;  /* 0: no delivery is known */
     int64_t failing_since; /* 0: it has had no error since the last delivery */
 };
 
@@ -55,14 +56,15 @@ bool host_errors_excuse(struct service *service, const struct facts *facts,
     struct address_notes *notes = notes_of(facts);
     transport->step = TRANSPORT_CHOOSING;
 
-    const bool is_first = notes->failing_since == 0;
-    if (is_first) {
+    const bool is_first_error = notes->failing_since == 0;
+    if (is_first_error) {
         notes->failing_since = MAX(transport->connected_at, notes->delivered_at);
     }
 
     const bool has_timed_out = strstr(empty_if_null(facts->data), strerror(ETIMEDOUT)) != NULL;
-    const int64_t since = has_timed_out ? notes->delivered_at : notes->failing_since;
-    const bool is_short_outage = since != 0 && service_clock() - since < SHORT_OUTAGE_MS;
+    const int64_t outage_began = has_timed_out ? notes->delivered_at : notes->failing_since;
+    const bool is_short_outage =
+        outage_began != 0 && service_clock() - outage_began < SHORT_OUTAGE_MS;
     if (!is_short_outage || request->queued_ms >= OLD_MS || parent == NULL) {
         return false;
     }
@@ -70,9 +72,10 @@ bool host_errors_excuse(struct service *service, const struct facts *facts,
     /* During the second of the short retry rule, a queue runner passes over much mail, or sends it
      * to a backup. That is wanted only after errors in a row that no throttle or pace slows down.
      * Otherwise, hide the retry record from other mail. */
-    const bool names_limit = refused_hosts_find_awaited(&service->reported, request->message,
-                                                        empty_if_null(request->to.host)) != NULL;
-    if (is_first || names_limit) {
+    const bool reply_names_limit =
+        refused_hosts_find_awaited(&service->reported, request->message,
+                                   empty_if_null(request->to.host)) != NULL;
+    if (is_first_error || reply_names_limit) {
         transport->step = TRANSPORT_HIDING_ERROR;
     }
     parent_record_host_or_domain(parent, EXCUSED_HOST, request->to.host);

@@ -1,6 +1,14 @@
 /* SPDX-License-Identifier: MIT */
-/* Keep one claim for each limit of recipients, on behalf of the oldest large message that the limit
- * has refused. */
+/*
+ * Keep small messages from starving a large one that waits in Exim's queue for a limit of
+ * recipients.
+ *
+ * Each such limit has at most one *claim*, which belongs to the oldest message with several
+ * recipients that the limit has refused. Other mail passes until that message would have fitted
+ * without it. From then on, other mail must leave the capacity that the claim needs. A claim ends
+ * when its message gets a slot, or is not refused again in time. All times are in ms of
+ * service_clock().
+ */
 #include "tools/adapters/exim/service/large_message.h"
 
 #include "base/macros.h"
@@ -8,7 +16,8 @@
 
 enum {
     CLAIMS = 1024,
-    /* A claim lapses unless its message is refused again, because that may have been deleted. */
+    /* Time for the queue runs that renew a claim. Otherwise it lapses: the message may be deleted.
+     */
     QUEUE_RUNS_MS = 2 * 60 * 1000,
     UNROUTED_MS = 15 * 60 * 1000, /* mail for a full limit is not routed for up to so long */
     AGE_ERROR_MS = 2000 /* only a message that is older by more than this takes over a claim */
@@ -16,19 +25,20 @@ enum {
 
 static struct claim {
     struct cached cached; /* by the id of its limit */
-    uint64_t part;        /* the message and its domain */
-    int recipients;
-    int64_t arrived_at; /* when the message entered the queue */
-    int64_t fits_at;    /* when it would fit without further mail; other mail passes until then */
-    int64_t lapses_at;
+    uint64_t part;        /* key of the message and its domain (struct part) */
+    int recipients;       /* the capacity that the message needs */
+    int64_t arrived_at;   /* when the message entered the queue */
+    int64_t fits_at;      /* when it would fit without further mail; other mail passes until then */
+    int64_t lapses_at;    /* when the claim ends, unless it is renewed */
 } claims[CLAIMS];
 
-static int64_t all_lapse_at;
+static int64_t all_lapse_at; /* from this time on, no claim is valid */
 
 static uint64_t key_of_part(const struct request *request) {
     return part_of(request)->cached.key;
 }
 
+/* @return the valid claim on a limit; NULL: it has none */
 static struct claim *find_claim(const struct bound *bound) {
     struct claim *claim = CACHE_PLACE(claims, bound->id);
     const bool is_valid = claim->cached.key == bound->id && service_clock() < claim->lapses_at;
@@ -100,6 +110,7 @@ static bool must_leave_capacity(const struct request *request, const struct boun
     if (claim->recipients > bound->share) {
         return false;
     }
+    /* The request belongs to mail that goes first in this limit. */
     if ((bound->flags & SLOTSHARE_DETAIL_GOES_FIRST) != 0) {
         return false;
     }

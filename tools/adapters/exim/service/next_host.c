@@ -1,9 +1,13 @@
 /* SPDX-License-Identifier: MIT */
-/* Decide how long a transport waits for the slot of a further host, and whether its message is
- * counted again there. */
+/*
+ * Decide how long a transport of Exim waits for a slot when it has no reservation that fits, as
+ * after a failure of its first host, and whether its message is counted again.
+ *
+ * A *quota* counts only the mail that a receiver accepts, so a message counts there once. A *rate*
+ * counts each attempt. The *line* is the library's queue of those who wait for a limit. The wait is
+ * long only if each limit that refuses applies to the last host, too: next_host.h says why.
+ */
 #include "tools/adapters/exim/service/next_host.h"
-
-#include <stdlib.h>
 
 #include "tools/adapters/exim/service/refund.h"
 
@@ -12,6 +16,7 @@ enum {
     LONG_WAIT_MS = 630000, /* slotshare.main gives up on an answer after 11 minutes */
 };
 
+/* @return the limits of a request; none if they cannot be read */
 static struct limits_view limits_of(struct service *service, const struct request *request) {
     struct slotshare_explanation why;
     struct limits_view limits = {0};
@@ -19,10 +24,10 @@ static struct limits_view limits_of(struct service *service, const struct reques
     return limits;
 }
 
-/* The library's queue counts all limits at once. So a message whose quotas are counted waits for a
- * rate outside of that queue, where all other mail comes first. To get into the queue, the message
- * should count its quotas again, unless they are so full that other mail could take its place in
- * them. */
+/* Should a message count its quotas again, in order to join the line? The line counts all limits at
+ * once. So a message whose quotas are counted must wait for a rate outside of it, where all other
+ * mail comes first. But it keeps its count if a quota is so full that other mail could take its
+ * place. */
 static bool needs_place_in_line(const struct limits_view *limits, unsigned recipients) {
     bool awaits_rate = false;
 
@@ -61,28 +66,29 @@ int64_t next_host_begin_wait(struct service *service, struct client *client,
                              struct transport *transport) {
     struct request *request = &client->request;
     const struct limits_view limits = limits_of(service, request);
-    const uint64_t counted = strtoull(transport->counted, NULL, 16);
+    const uint64_t counted_key = transport_counted_key(transport);
 
-    /* Count the message again if this host has other limits, or to join the library's queue. */
-    const bool was_offered =
+    /* Count the message again if this host has other limits, or to join the line. */
+    const bool was_offered_elsewhere =
         transport->greeted_by != 0 && transport->greeted_by != transport->address;
-    const bool joins_line = was_offered && refund_is_exact(service, client) &&
+    const bool joins_line = was_offered_elsewhere && refund_is_exact(service, client) &&
                             needs_place_in_line(&limits, count_recipients(request));
-    const bool counts_again = counted != 0 && (counted != limits.message_key || joins_line);
+    const bool counts_again = counted_key != 0 && (counted_key != limits.message_key || joins_line);
 
     bool is_refunded = false;
     if (counts_again) {
-        is_refunded = refund_before_counting_again(service, client, counted);
+        is_refunded = refund_before_counting_again(service, client, counted_key);
     }
     if (is_refunded) {
         transport->counted[0] = '\0';
     }
 
     /* If another address has been offered the message, short windows count it again. */
-    if (!was_offered) {
+    if (!was_offered_elsewhere) {
         request->counted = transport->counted;
     }
 
+    /* Choose the wait. A first connection has no earlier host that could have used up a limit. */
     if (transport->last_host[0] == '\0') {
         return WAIT_MS;
     }

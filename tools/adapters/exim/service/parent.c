@@ -1,6 +1,16 @@
 /* SPDX-License-Identifier: MIT */
-/* Answer the parent process of a delivery. Before routing, it keeps mail queued whose host is known
- * to be full. After routing, it reserves a slot for each batch. */
+/*
+ * Answer the *parent* of a delivery: the process of Exim that routes a message, and then forks a
+ * transport for each *batch* of its addresses. Mail that the parent postpones stays in the queue
+ * without a retry record, so this is the place to wait and to refuse. It asks at two steps:
+ *
+ * - Before routing, for each address. Mail whose host is known to be full is *held*: not routed.
+ * - After routing, for each batch. It waits for a slot of the first host, and gets a *reservation*,
+ *   which the transport claims (transport.c), or which soon expires.
+ *
+ * A *probe* is a batch that goes ahead without a reservation, because only a transport can find out
+ * whether Exim tries its host. A *part* is all addresses of a message in one domain.
+ */
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
@@ -16,11 +26,13 @@
 #include "tools/adapters/socket/base/backlog.h"
 
 enum {
-    /* Exim forks a transport only when one of its processes is free (deliver.c:4621), which is
-     * after the reservation. So that expires. */
+    /* Exim forks a transport only when one of its processes is free (deliver.c:4621), which can
+     * be long after the reservation. So a reservation expires after this time. */
     RESERVED_MS = 5000,
-    COUNTED_MS = 2000, /* what a rate limit has counted must not happen much later */
-    PROBE_MS = 5000,
+    COUNTED_MS = 2000, /* the same if a rate limit has counted it, so that the count is timely */
+    PROBE_MS = 5000,   /* longest wait of other batches for the outcome of a probe */
+    /* A wait that stands for none. With 0, only the number of waiters would be checked. */
+    TOKEN_WAIT_MS = 1,
     /* The turns of a few waiters at a slow pace, or the longest written one with its padding. */
     PACED_MS = WRITTEN_PACE_MAX_MS + 3000
 };
@@ -38,26 +50,27 @@ struct part *part_in_delivery(const struct request *request, pid_t parent) {
 }
 
 /* Drop the alias unless it is known to belong to this host. The parent has no $transport_name, so
- * only a transport can tell that. */
+ * only a transport can find that out. */
 static void drop_alias_of_other_host(struct request *request) {
     if (request->alias != NULL && !find_or_add_mx_host_state(request->to.host)->has_alias) {
         request->alias = NULL;
     }
 }
 
-/* Wait longer if only a pace delays the mail. Its turn can take longer than a queue runner waits,
- * and each run would then send one message. */
+/* Wait longer if only a pace delays the mail. The mail's turn can be further away than a queue
+ * runner waits, and each queue run would then send only one message. */
 static void allow_for_pace(struct service *service, struct request *request) {
-    if (request->wait_ms > 1 && request->wait_ms < PACED_MS &&
+    if (request->wait_ms > TOKEN_WAIT_MS && request->wait_ms < PACED_MS &&
         request_waits_only_for_pace(service, request)) {
         request->wait_ms = PACED_MS;
     }
 }
 
 /* Is it known without routing that a wait for a slot would be in vain? While the mail is held, the
- * host of its last delivery decides. Otherwise, all hosts in SLOTSHARE_MXS must be full. */
-static bool known_host_is_full(struct service *service, struct client *client,
-                               const struct facts *facts, struct part *part) {
+ * host of its last delivery decides. Otherwise, all hosts in SLOTSHARE_MXS must be full. This
+ * writes those hosts into the client's request, and can change its alias and its wait. */
+static bool check_known_hosts_full(struct service *service, struct client *client,
+                                   const struct facts *facts, struct part *part) {
     struct request *request = &client->request;
 
     if (part->held_until > service_clock() && !facts->is_connected) {
@@ -83,13 +96,13 @@ void exim_answer_before_routing(struct service *service, struct client *client,
 
     part->recipients++;
     part->can_start = facts->can_start != 0;
-    if (request->wait_ms <= 0) { /* with 0, only the number of waiters would be checked */
-        request->wait_ms = 1;
+    if (request->wait_ms <= 0) {
+        request->wait_ms = TOKEN_WAIT_MS;
     }
 
     /* The first address decides for all. Otherwise Exim would split the message, and its first
      * part would count the held recipients, too. */
-    const bool is_full = known_host_is_full(service, client, facts, part);
+    const bool is_full = check_known_hosts_full(service, client, facts, part);
     if (part->recipients == 1) {
         /* A message whose refund awaits its retry needs a real attempt: see needs_probe(). */
         part->is_held = is_full && !receipts_await_retry(exim_hash(request->message, 0));
@@ -106,6 +119,7 @@ void exim_answer_before_routing(struct service *service, struct client *client,
 
 /* ---- the reservation ---- */
 
+/* Answer that there is no slot. If a limit is full, a later delivery may start the message. */
 static void leave_in_queue(struct service *service, struct client *client, int result) {
     if (result == SLOTSHARE_FULL) {
         starts_note_deferral(service, client);
@@ -115,6 +129,7 @@ static void leave_in_queue(struct service *service, struct client *client, int r
 
 static void on_slot_reserved(struct service *service, const struct client *client,
                              struct lease *lease) {
+    /* Has a rate limit counted the connection or its message together with the slot? */
     const bool is_counted =
         limits_any_enforced_with_unit(&client->limits, SLOTSHARE_UNIT_CONNECTIONS) ||
         (client->limits.message_key != 0 && client->counting != COUNT_LATER);
@@ -135,9 +150,9 @@ static void on_slot_reservation_failed(struct service *service, struct client *c
 
     /* The recipients are only an estimate, which the transport can improve. But a refusal there can
      * hold up other mail, so a batch that was too large for the transport stays here. */
-    const struct oversized *known = &part_of(request)->oversized;
+    const struct oversized *oversized = &part_of(request)->oversized;
     if (result == SLOTSHARE_ERECIPIENTS &&
-        (known->recipients != request->recipients || known->until < service_clock())) {
+        (oversized->recipients != request->recipients || oversized->until < service_clock())) {
         client_append(client, "ok\n");
         return;
     }
@@ -149,9 +164,14 @@ static void on_slot_reservation_failed(struct service *service, struct client *c
     leave_in_queue(service, client, result);
 }
 
-/* Only a transport can tell whether Exim tries a host. That matters if the first host has failed,
- * and if the sender has no room without the refund for this message, which needs a real attempt.
- * Other mail of a full sender would be refused in the transport, which holds up other senders. */
+/* Must this batch go ahead without a slot? Only a transport can find out whether Exim tries a host.
+ * That matters in two cases:
+ *
+ * - The first host has failed, so Exim may skip it.
+ * - The sender's quota has no room without the refund for this message, which needs a real attempt.
+ *
+ * Other mail of a sender at its limit gets no probe. It would be refused in the transport, which
+ * holds up other senders. */
 static bool needs_probe(struct service *service, const struct request *request) {
     const bool has_failed = find_or_add_mx_host_state(request->to.host)->has_failed;
     const bool has_refund = receipts_await_retry(exim_hash(request->message, 0));
@@ -167,22 +187,24 @@ static bool needs_probe(struct service *service, const struct request *request) 
     bool needs_refund = false;
     bool is_futile = false;
     for (const struct bound *bound = limits.bound; bound < limits.bound + limits.count; bound++) {
-        if (!bound_is_by_sender(bound) || bound->admits) {
-            if (bound_is_futile_to_wait_for(bound, request->wait_ms)) {
-                is_futile = true;
+        const bool refuses_sender = bound_is_by_sender(bound) && !bound->admits;
+        if (refuses_sender) {
+            const bool refund_may_help =
+                has_refund && bound_counts_accepted(bound) && !bound->is_closed;
+            if (!refund_may_help) {
+                return false;
             }
-        } else if (has_refund && bound_counts_accepted(bound) && !bound->is_closed) {
             needs_refund = true;
-        } else {
-            return false;
+        } else if (bound_is_futile_to_wait_for(bound, request->wait_ms)) {
+            is_futile = true;
         }
     }
     return has_failed || (needs_refund && !is_futile);
 }
 
-/* Reserve a slot for a batch, or let it go ahead without one, as a probe. If all hosts have expired
- * and a probe is refused, Exim would bounce the later batches without an attempt (smtp.c:5798). So
- * these wait for its outcome. */
+/* Reserve a slot for a batch, or let it go ahead without one, as a probe. Later batches for the
+ * same host wait for the probe's outcome: if all hosts have expired and the probe is refused, Exim
+ * would bounce them without an attempt (smtp.c:5798). */
 static void reserve(struct service *service, struct client *client) {
     static const struct request_hooks hooks = {.granted = on_slot_reserved,
                                                .refused = on_slot_reservation_failed,
@@ -196,12 +218,13 @@ static void reserve(struct service *service, struct client *client) {
         (part->probe.transport == 0 || exim_find_process(service, part->probe.transport) != NULL);
 
     client->request.hooks = &hooks;
-    client->deadline = part->probe.until;
+    client->deadline = part->probe.until; /* for schedule_request_retry() */
 
-    if (part->stopped_host == host) {
+    if (part->stopped_host == host) { /* an earlier batch has had no slot there */
         leave_in_queue(service, client, SLOTSHARE_FULL);
     } else if (follows_probe) {
-        if (!schedule_request_retry(service, client, reserve)) {
+        const bool is_scheduled = schedule_request_retry(service, client, reserve);
+        if (!is_scheduled) {
             part->is_postponed = true;
             const char *name = request->to.host != NULL ? request->to.host : "the host";
             client_append(client, "no mail waits until %s has taken other recipients\n", name);
@@ -218,7 +241,7 @@ static void reserve(struct service *service, struct client *client) {
 
 /* @return when a process has started, in ticks since the boot; 0: unknown */
 static unsigned long long process_start_time(pid_t pid) {
-    enum { FIELDS_AFTER_NAME = 20 };
+    enum { FIELDS_AFTER_NAME = 20 }; /* in proc(5), comm is field 2, and starttime 22 */
     char text[1024];
     if (!read_proc_pid_file(pid, "stat", text, sizeof text)) {
         return 0;
@@ -226,7 +249,10 @@ static unsigned long long process_start_time(pid_t pid) {
 
     /* The program's name can have blanks, so count the fields from its closing parenthesis. */
     const char *field = strrchr(text, ')');
-    for (int i = 0; field != NULL && i < FIELDS_AFTER_NAME; i++) {
+    for (int i = 0; i < FIELDS_AFTER_NAME; i++) {
+        if (field == NULL) {
+            return 0;
+        }
         field = strchr(field + 1, ' ');
     }
     return field != NULL ? strtoull(field, NULL, 10) : 0;
@@ -256,7 +282,7 @@ static void prepare_reservation(struct service *service, struct request *request
     if (parent->recipients < request->recipients) {
         request->wait_ms = facts->request.wait_ms;
     }
-    request->recipients = estimate_recipients(facts, 1);
+    request->recipients = estimate_recipients(facts, /* min_recipients = */ 1);
     drop_alias_of_other_host(request);
 
     /* Do not wait again after a wait that was in vain. */
@@ -267,6 +293,18 @@ static void prepare_reservation(struct service *service, struct request *request
     allow_for_pace(service, request);
 }
 
+/* Leave a batch for a fallback host in the queue. The answer names the limit of the host for which
+ * the mail has had no slot, if that is known. */
+static void refuse_fallback_host(struct service *service, struct client *client,
+                                 const struct part *part) {
+    struct request *request = &client->request;
+    if (part->host[0] != '\0') {
+        request->to.host = part->host;
+    }
+    drop_alias_of_other_host(request);
+    leave_in_queue(service, client, SLOTSHARE_FULL);
+}
+
 /* Answer Exim's option message_size_limit, which it expands for each batch. The host is the first
  * one on its list. */
 void exim_answer_after_routing(struct service *service, struct client *client,
@@ -275,31 +313,29 @@ void exim_answer_after_routing(struct service *service, struct client *client,
     struct part *part = part_in_delivery(request, client->pid);
 
     part->can_start = facts->can_start != 0;
-    if (part->account.parent != client->pid) {
+    if (part->account.parent != client->pid) { /* the first batch of this domain */
         account_begin_delivery(&part->account, client->pid, part->recipients,
                                facts->has_outcomes != 0);
         parent->recipients += MAX(part->recipients, 1);
     }
 
-    const bool is_first = parent->message == 0;
-    if (facts->is_refused || (is_first && process_may_predate_service(service, part))) {
+    /* The refusals of an earlier service are missing from the parent's list of names. */
+    const bool is_first_batch = parent->message == 0;
+    if (facts->is_refused || (is_first_batch && process_may_predate_service(service, part))) {
         parent->is_incomplete = true;
     }
     parent->message = exim_hash(request->message, 0);
+    /* Only a fallback host has no IP address yet. */
     parent->is_in_fallback = request->to.host != NULL && facts->address == NULL;
     refund_note_routed(service, client, facts, parent);
 
     /* Exim gives every deferred address to the fallback hosts (deliver.c:3783), also one that was
      * only postponed. That mail must stay in the queue. */
     if (parent->is_in_fallback && (part->is_postponed || parent->is_incomplete)) {
-        if (part->host[0] != '\0') {
-            request->to.host = part->host;
-        }
-        drop_alias_of_other_host(request);
-        leave_in_queue(service, client, SLOTSHARE_FULL);
+        refuse_fallback_host(service, client, part);
         return;
     }
-    if (facts->is_connected) {
+    if (facts->is_connected) { /* it has a connection already */
         client_append(client, "ok\n");
         return;
     }

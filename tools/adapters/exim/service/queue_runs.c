@@ -1,5 +1,11 @@
 /* SPDX-License-Identifier: MIT */
-/* Warn if mail that has had no slot is overdue for a queue run, and Exim's daemon starts none. */
+/*
+ * Warn if nothing retries the mail that a limit has left in Exim's queue.
+ *
+ * The first deferral sets a deadline, and a queue runner that takes up a message clears it. After
+ * the deadline, the report has a warning if that mail still waits, and Exim runs, but without a -q
+ * option.
+ */
 #include "tools/adapters/exim/service/queue_runs.h"
 
 #include "shm/monitor/health/host.h"
@@ -7,7 +13,7 @@
 
 enum { OVERDUE_MS = 90000 }; /* the minute between two queue runs, and some more */
 
-static int64_t overdue_at; /* 0: no mail was deferred since the last runner */
+static int64_t overdue_at; /* in ms; 0: no mail was deferred since the last runner */
 
 void queue_runs_note_deferral(void) {
     if (overdue_at == 0) {
@@ -24,6 +30,7 @@ void queue_runs_report(struct mail_report *report) {
         return;
     }
 
+    /* The two patterns are for the name of a process, and for one of its arguments. */
     const bool has_queue_runs = !host_lacks_process("exim*", "-q*");
     if (has_queue_runs || !backlog_has_mail_since(overdue_at - OVERDUE_MS)) {
         overdue_at = 0;

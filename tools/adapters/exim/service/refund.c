@@ -1,6 +1,18 @@
 /* SPDX-License-Identifier: MIT */
-/* Keep a bill for each part of a delivery: what the quotas have counted (its payments), and what
- * receivers can have accepted (its batches). The difference is refunded. */
+/*
+ * Give quota back for mail that Exim has counted, but that no receiver can have accepted.
+ *
+ * A *part* is the addresses of a message in one domain. Exim's parent process forks a transport for
+ * each *batch* of them. Each part has a *bill* in its parent, with two lists:
+ *
+ *     payments  what the limits have counted, each with the receipt that can refund it
+ *     batches   what each transport can have sent, less what its hosts have deferred
+ *
+ * When the parent ends or turns to its fallback hosts, the bill is *settled*: all that was paid
+ * above the most that can have been accepted is refunded. If that amount is in doubt, nothing is
+ * refunded. A *transaction* is one offer of a batch to one IP address. refund.h lists the events
+ * about it.
+ */
 #include "tools/adapters/exim/service/refund.h"
 
 #include <errno.h>
@@ -33,17 +45,18 @@ struct batch {
 struct payment {
     struct payment *next;
     struct receipt receipt;
-    uint64_t message_key;
+    uint64_t message_key; /* identifies the limits */
     unsigned recipients;
 };
 
+/* What was counted for one part in one delivery, and what has become of it. */
 struct bill {
     struct bill *next;
-    uint64_t part;
-    unsigned recipients; /* at most so many are in all batches; ALL: unknown */
-    unsigned delivered, rejected;
-    bool is_in_fallback;
-    bool is_incomplete; /* more may have been accepted than its batches tell */
+    uint64_t part;                /* the key of its struct part */
+    unsigned recipients;          /* at most so many are in all batches; ALL: unknown */
+    unsigned delivered, rejected; /* recipients, as the parent has reported them */
+    bool is_in_fallback;          /* it has been settled for the turn to the fallback hosts */
+    bool is_incomplete;           /* more may have been accepted than its batches show */
     struct batch *batches;
     struct payment *payments; /* the newest first */
 };
@@ -74,7 +87,7 @@ static struct volume max_accepted(const struct service *service, const struct bi
     unsigned undeferred = bill->recipients;
     bool is_unknown = bill->is_incomplete;
 
-    /* Nothing is certain while a transport or a lease of the part is left. */
+    /* Sum up what was not deferred. Nothing is certain while a transport still runs. */
     for (const struct batch *batch = bill->batches; batch != NULL; batch = batch->next) {
         if (exim_find_process(service, batch->transport) != NULL) {
             is_unknown = true;
@@ -87,15 +100,18 @@ static struct volume max_accepted(const struct service *service, const struct bi
             undeferred -= MIN(undeferred, batch->deferred);
         }
     }
+
+    /* Nor is it while the part has a slot. */
     for (struct lease *lease = service->leases; lease != NULL; lease = lease->next) {
         if (line_lease_of(lease)->exim.part == bill->part && !lease_is_over(lease)) {
             is_unknown = true;
         }
     }
 
+    /* If more was delivered than this estimate allows, it cannot be trusted. */
     accepted.recipients = MIN(accepted.recipients, undeferred);
     if (is_unknown || bill->delivered > accepted.recipients) {
-        return (struct volume){ALL, ALL};
+        return (struct volume){.batches = ALL, .recipients = ALL};
     }
 
     accepted.recipients = MAX(accepted.recipients, bill->delivered + bill->rejected);
@@ -105,7 +121,8 @@ static struct volume max_accepted(const struct service *service, const struct bi
 
 /* Refund and free all payments of a bill, except for the volume `kept`. Exim does not say which
  * batch was accepted, or where. So each set of limits keeps that much, and keeps the newest counts,
- * which are the last to leave a window. */
+ * which are the last to leave a window.
+ * @param mail  as for settle() */
 static void refund_all_but(struct service *service, struct bill *bill, struct volume kept,
                            uint64_t mail) {
     while (bill->payments != NULL) {
@@ -119,16 +136,22 @@ static void refund_all_but(struct service *service, struct bill *bill, struct vo
                 continue;
             }
 
-            receipt_refund(&payment->receipt, service->segment.handle,
-                           MAX(to_keep.recipients, MIN(to_keep.batches, 1U)), mail);
+            /* A message stays counted only if at least one of its recipients does. */
+            const unsigned kept_batches = MIN(to_keep.batches, 1U);
+            const unsigned kept_recipients = MAX(to_keep.recipients, kept_batches);
+            receipt_refund(&payment->receipt, service->segment.handle, kept_recipients, mail);
+
             to_keep.recipients -= MIN(to_keep.recipients, payment->recipients);
-            to_keep.batches -= MIN(to_keep.batches, 1U);
+            to_keep.batches -= kept_batches;
             *link = payment->next;
             free(payment);
         }
     }
 }
 
+/* Refund what no receiver can have accepted, and empty the bill.
+ * @param mail  the hash of the message, if the refund to its sender must wait for its retry;
+ *              otherwise REFUND_SENDER_NOW */
 static void settle(struct service *service, struct bill *bill, uint64_t mail) {
     refund_all_but(service, bill, max_accepted(service, bill), mail);
 
@@ -141,7 +164,7 @@ static void settle(struct service *service, struct bill *bill, uint64_t mail) {
     bill->delivered = 0;
 }
 
-static bool has_single_batch(const struct bill *bill) {
+static bool has_one_batch_and_payment(const struct bill *bill) {
     if (bill == NULL || bill->batches == NULL || bill->batches->next != NULL) {
         return false;
     }
@@ -149,7 +172,7 @@ static bool has_single_batch(const struct bill *bill) {
 }
 
 bool refund_is_exact(const struct service *service, const struct client *client) {
-    return has_single_batch(find_bill(service, &client->request));
+    return has_one_batch_and_payment(find_bill(service, &client->request));
 }
 
 /* Exim does not say which payment was for which batch. So take the smallest, because each larger
@@ -172,7 +195,7 @@ bool refund_before_counting_again(struct service *service, const struct client *
     if (batch == NULL || bill->is_incomplete || batch->offered < batch->max_recipients) {
         return false;
     }
-    if (hash_limits_of_request(service, &client->request) == 0) {
+    if (hash_limits_of_request(service, &client->request) == NO_USABLE_LIMITS) {
         return false; /* that host is closed, so the sender's refund must wait for a retry */
     }
     struct payment *payment = find_smallest_payment(bill, message_key);
@@ -180,10 +203,10 @@ bool refund_before_counting_again(struct service *service, const struct client *
         return false;
     }
 
-    if (has_single_batch(bill)) {
-        part_of(&client->request)->account.begun = 0;
+    if (has_one_batch_and_payment(bill)) {
+        part_of(&client->request)->account.counted = 0;
     }
-    receipt_refund(&payment->receipt, service->segment.handle, 0, REFUND_SENDER_NOW);
+    receipt_refund(&payment->receipt, service->segment.handle, /* kept = */ 0, REFUND_SENDER_NOW);
     LL_DELETE(bill->payments, payment);
     free(payment);
     return true;
@@ -232,7 +255,7 @@ void refund_note_routed(struct service *service, const struct client *client,
     if (begins_fallback && !part->is_postponed) {
         bill->is_in_fallback = true;
         settle(service, bill, REFUND_SENDER_NOW);
-        part->account.begun = 0;
+        part->account.counted = 0;
     }
 }
 
@@ -243,9 +266,10 @@ void refund_note_counted(struct service *service, const struct client *client) {
 
     struct part *part = part_of(&client->request);
     struct bill *bill = find_bill(service, &client->request);
-    const bool is_known = client->pid == part->parent || find_batch(bill, client->pid) != NULL;
+    /* Only the parent and the transports on the bill make payments. */
+    const bool is_on_bill = client->pid == part->parent || find_batch(bill, client->pid) != NULL;
 
-    struct payment *payment = bill != NULL && is_known ? calloc(1, sizeof *payment) : NULL;
+    struct payment *payment = bill != NULL && is_on_bill ? calloc(1, sizeof *payment) : NULL;
     if (payment != NULL) {
         payment->message_key = client->limits.message_key;
         payment->recipients = client->cost.recipients;
@@ -256,13 +280,14 @@ void refund_note_counted(struct service *service, const struct client *client) {
     account_note_counted(&part->account, &client->limits, client->cost);
 }
 
-static void add_batch(struct bill *bill, struct batch first) {
+/* Add a copy of a batch to the bill. Without memory, the bill becomes incomplete. */
+static void add_batch(struct bill *bill, struct batch initial) {
     struct batch *batch = malloc(sizeof *batch);
     if (batch == NULL) {
         bill->is_incomplete = true;
         return;
     }
-    *batch = first;
+    *batch = initial;
     LL_PREPEND(bill->batches, batch);
 }
 
@@ -277,14 +302,15 @@ bool refund_note_transaction(struct service *service, const struct client *clien
 
     if (batch == NULL) {
         add_batch(bill, (struct batch){.transport = client->pid,
-                                       .max_recipients = (unsigned)estimate_recipients(facts, 2),
+                                       .max_recipients = (unsigned)estimate_recipients(
+                                           facts, /* min_recipients = */ 2),
                                        .offered = ALL,
                                        .address = address});
         return false;
     }
 
-    /* Without a deferred recipient, Exim goes to the next host only if the whole message has
-     * failed. */
+    /* The new transaction has the recipients that the last one has deferred. If there are none,
+     * Exim goes to the next host only because the whole message has failed, so the number stays. */
     if (batch->deferred > 0 || address == batch->address) {
         batch->offered = batch->deferred;
     }
@@ -292,6 +318,7 @@ bool refund_note_transaction(struct service *service, const struct client *clien
     batch->address = address;
     batch->awaits_greeting = false;
 
+    /* The last host may have kept the content, so more can be accepted than the batches show. */
     const bool was_in_doubt = batch->is_in_doubt;
     if (was_in_doubt) {
         bill->is_incomplete = true;
@@ -314,6 +341,7 @@ void refund_note_greeting(const struct service *service, const struct client *cl
     }
 }
 
+/* Note that no recipient of the current transaction was accepted. */
 static void defer_transaction(struct batch *batch) {
     batch->deferred = MAX(batch->deferred, batch->offered);
 }
@@ -325,9 +353,20 @@ void refund_note_refusal(struct service *service, const struct client *client) {
     }
 }
 
+/* Is this exactly the text of an error number, up to EHOSTUNREACH? */
+static bool is_text_of_errno(const char *text) {
+    for (int error = 1; error <= EHOSTUNREACH; error++) {
+        if (strcmp(text, strerror(error)) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
 /* Has the receiver certainly not kept the content? If the wording of the failure is unknown, it may
  * have. */
 static bool has_failed_for_certain(const struct facts *facts) {
+    /* Words with which Exim names the steps of a session before the content. */
     static const char *const before_content[] = {"initial connection",
                                                  "EHLO ",
                                                  "HELO ",
@@ -356,17 +395,13 @@ static bool has_failed_for_certain(const struct facts *facts) {
 
     for (size_t i = 0; i < ARRAY_SIZE(before_content); i++) {
         if (strstr(text, before_content[i]) != NULL) {
-            return text[0] != '2' && strstr(text, "end of data") == NULL;
+            const bool is_success_reply = text[0] == '2';
+            return !is_success_reply && strstr(text, "end of data") == NULL;
         }
     }
 
     /* Only a failure of connect() has no words besides those of its error number. */
-    for (int error = 1; error <= EHOSTUNREACH; error++) {
-        if (strcmp(text, strerror(error)) == 0) {
-            return true;
-        }
-    }
-    return false;
+    return is_text_of_errno(text);
 }
 
 void refund_note_failure(struct service *service, const struct client *client,
@@ -387,7 +422,9 @@ void refund_note_failure(struct service *service, const struct client *client,
     }
 }
 
-/* All batches of a message share its log. So if there are several, a line can only raise doubt. */
+/* tcp:close carries the last line of the message's log, if that is a failure. All batches share
+ * that log. So if there are several, the line may be about another one, and can only raise doubt.
+ */
 void refund_note_close(struct service *service, const struct client *client,
                        const struct facts *facts) {
     const struct parent *parent = find_parent_delivery_process(service, &client->request);

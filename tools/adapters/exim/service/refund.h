@@ -33,12 +33,15 @@ void refund_note_counted(struct service *service, const struct client *client);
 bool refund_note_transaction(struct service *service, const struct client *client,
                              const struct facts *facts);
 
-/** It sends nothing until it is greeted. So a failure before that needs no known wording, which it
- * lacks with TCP Fast Open: "HOST [ADDRESS]: No route to host" can also follow the content. */
+/** Note that the transport sends nothing until it is greeted. Any failure before the greeting is
+ * then certain. With TCP Fast Open, the wording does not show that: "HOST [ADDRESS]: No route to
+ * host" can also follow the content. */
 void refund_await_greeting(const struct service *service, const struct client *client);
+
+/** The host has greeted the transport. */
 void refund_note_greeting(const struct service *service, const struct client *client);
 
-/** A limit has refused that transaction. */
+/** A limit has refused the transport's current transaction. */
 void refund_note_refusal(struct service *service, const struct client *client);
 
 /** Note an event about a failure that no limit has caused. */

@@ -1,6 +1,19 @@
 /* SPDX-License-Identifier: MIT */
-/* Parse the request "exim", and pass it to its step. Exim's files are upgraded before the service
- * restarts, so unknown words are ignored. Only the event "check" reports them. */
+/*
+ * Parse the request "exim", and pass it to the step of the delivery that it names.
+ *
+ * A request is one line of KEY=VALUE words and flags, which conf/slotshare.main builds. For
+ * example:
+ *
+ *     exim message=1rABCD-000abc-0Z domain=example.com host=mx.example.com runner event=tcp:connect
+ *
+ * event= is one of Exim's own events (tcp:*, smtp:*, msg:*), or a step that our configuration adds:
+ * "address" before routing, "sort", "routed" and "group" after it, "host" before each address of a
+ * host, and "further" before each further MAIL FROM. "check" only tests the settings.
+ *
+ * An upgrade replaces Exim's files before the service restarts, so unknown words are ignored. Only
+ * "check" reports them.
+ */
 #include <arpa/inet.h>
 #include <inttypes.h>
 #include <stddef.h>
@@ -19,11 +32,15 @@
 #include "tools/adapters/lib/sender_word.h"
 #include "tools/adapters/socket/base/backlog.h"
 
+enum { SECOND_MS = 1000, WAITERS_MAX = 1000000 };
+
+/* The columns: the word, its kind, its field, the least and the greatest value or length, and the
+ * factor with which a number is stored. */
 #define AT(field) offsetof(struct facts, field)
 static const struct key_value_row rows[] = {
     {"event=", KEY_VALUE_TEXT, AT(event), 1, LINE_BYTES, 0},
     {"message=", KEY_VALUE_TEXT, AT(request.message), 0, MESSAGE_BYTES - 1, 0},
-    {"queued=", KEY_VALUE_NUMBER, AT(request.queued_ms), INT32_MIN, INT32_MAX, 1000},
+    {"queued=", KEY_VALUE_NUMBER, AT(request.queued_ms), INT32_MIN, INT32_MAX, SECOND_MS},
     {"recipients=", KEY_VALUE_NUMBER, AT(request.recipients), 0, INT32_MAX, 1},
     {"binding=", KEY_VALUE_TEXT, AT(request.to.binding), 0, LINE_BYTES, 0},
     {"sender=", KEY_VALUE_TEXT, AT(request.sender), 0, LINE_BYTES, 0},
@@ -45,9 +62,9 @@ static const struct key_value_row rows[] = {
     {"starts", KEY_VALUE_FLAG, AT(can_start), 0, 0, 1},
     {"else_hold", KEY_VALUE_FLAG, AT(else_hold), 0, 0, 1},
     /* SLOTSHARE_SETTINGS */
-    {"wait=", KEY_VALUE_NUMBER, AT(request.wait_ms), 0, WAIT_MAX_S, 1000},
-    {"burst=", KEY_VALUE_NUMBER, AT(burst_ms), 0, WAIT_MAX_S, 1000},
-    {"waiters=", KEY_VALUE_NUMBER, AT(request.waiters), 0, 1000000, 1},
+    {"wait=", KEY_VALUE_NUMBER, AT(request.wait_ms), 0, WAIT_MAX_S, SECOND_MS},
+    {"burst=", KEY_VALUE_NUMBER, AT(burst_ms), 0, WAIT_MAX_S, SECOND_MS},
+    {"waiters=", KEY_VALUE_NUMBER, AT(request.waiters), 0, WAITERS_MAX, 1},
     {"missing=", KEY_VALUE_TEXT, AT(missing), 1, LINE_BYTES, 0},
     {"source=", KEY_VALUE_TEXT, AT(source), 0, SOURCE_ADDRESS_SIZE - 1, 0},
     {"mark=", KEY_VALUE_TEXT, AT(mark), 0, LINE_BYTES, 0}, /* has no effect */
@@ -59,44 +76,52 @@ static const struct key_value_row rows[] = {
 
 /* ---- parsing ---- */
 
-/* @return the receiver's reply in Exim's text about a failure; NULL: it has none */
+/* Find the receiver's 4xx or 5xx reply in Exim's text about a failure, such as "SMTP error from
+ * remote mail server after initial connection: 421 ...".
+ * @param text  can be NULL
+ * @return NULL: the text has no such reply */
 static const char *find_smtp_reply_in_error_text(const char *text) {
+    enum { SEPARATOR_LENGTH = sizeof ": " - 1, CODE_DIGITS = 3 };
+
     while (text != NULL) {
-        text = strstr(text, ": ");
-        if (text == NULL) {
-            break;
+        const char *separator = strstr(text, ": ");
+        if (separator == NULL) {
+            return NULL;
         }
 
-        text += 2;
+        text = separator + SEPARATOR_LENGTH;
         const bool is_refusal = text[0] == '4' || text[0] == '5';
-        if (is_refusal && strspn(text, "0123456789") == 3) {
-            break;
+        if (is_refusal && strspn(text, "0123456789") == CODE_DIGITS) {
+            return text;
         }
     }
-    return text;
+    return NULL;
 }
 
-/* @return NULL; or the first invalid word */
-static const char *parse_exim_request_fields(struct facts *facts, char *words) {
-    enum { WAIT_MS = 5000, BURST_MS = 60000, WAITERS = 2 };
+/* Parse `words` in place, so that `facts` points into them.
+ * @return the first invalid word; NULL: all are valid */
+static const char *parse_facts(struct facts *facts, char *words) {
+    enum { UNSET = -1, DEFAULT_WAIT_MS = 5000, DEFAULT_BURST_MS = 60000, DEFAULT_WAITERS = 2 };
     struct request *request = &facts->request;
-    *facts = (struct facts){.request = {.verb = "exim", .wait_ms = -1, .waiters = WAITERS},
-                            .event = "",
-                            .burst_ms = -1};
+    *facts =
+        (struct facts){.request = {.verb = "exim", .wait_ms = UNSET, .waiters = DEFAULT_WAITERS},
+                       .event = "",
+                       .burst_ms = UNSET};
 
     char *data = strstr(words, " data="); /* it lasts to the end of the line */
     if (data != NULL) {
-        *data++ = '\0';
+        *data = '\0';
+        data++;
         facts->data = data + strlen("data=");
     }
     source_list_unwrap(words);
     const char *invalid_word = key_value_parse(rows, facts, words, " \t\r");
 
-    if (facts->burst_ms < 0) { /* a wait that is set alone applies to all deliveries */
-        facts->burst_ms = request->wait_ms < 0 ? BURST_MS : 0;
+    if (facts->burst_ms < 0) { /* wait= without burst= applies to all deliveries */
+        facts->burst_ms = request->wait_ms < 0 ? DEFAULT_BURST_MS : 0;
     }
     if (request->wait_ms < 0) {
-        request->wait_ms = WAIT_MS;
+        request->wait_ms = DEFAULT_WAIT_MS;
     }
 
     facts->address_key = exim_hash(facts->address, exim_hash(request->to.host, 0));
@@ -112,7 +137,8 @@ static bool is_ip_address(const char *text) {
            (inet_pton(AF_INET, text, &address) == 1 || inet_pton(AF_INET6, text, &address) == 1);
 }
 
-/* Join the binding, the source address and the sender. */
+/* Add the source address and the sender to the name of the binding, which carries both to the
+ * limits. */
 static void set_binding_and_sender_identity(struct request *request, const struct facts *facts) {
     if (request->to.binding != NULL && strlen(request->to.binding) <= SLOTSHARE_BINDING_MAX &&
         is_ip_address(facts->source)) {
@@ -122,9 +148,9 @@ static void set_binding_and_sender_identity(struct request *request, const struc
     request->to.binding = sender_word_join(request->to.binding, request->sender, request->identity);
 }
 
-/* Make the client's request. A delivery without a queue runner delays no other mail, so it can wait
- * longer. */
-static void fill_request_from_exim_fields(struct client *client, const struct facts *facts) {
+/* Make the client's request. A delivery without a queue runner delays no other mail, so it gets the
+ * longer wait of burst=. */
+static void fill_request_from_facts(struct client *client, const struct facts *facts) {
     struct request *request = &client->request;
     *request = facts->request;
     set_binding_and_sender_identity(request, facts);
@@ -164,11 +190,13 @@ static void answer_settings_check(struct service *service, struct client *client
 
 /* ---- events ---- */
 
-/* If several MX hosts defer a message at MAIL or DATA, Exim tells only the last reply. A pace would
- * take the other attempts for accepted, and never pause. So that reply stands for theirs, too. */
+/* If several MX hosts defer a message at MAIL or DATA, Exim reports only the last reply. A pace
+ * would take the other attempts for accepted, and never pause. So report the last reply once more
+ * for each earlier host.
+ * @param greetings  how many hosts have greeted, including the last */
 static void report_replies_of_earlier_hosts(struct service *service, const struct request *request,
                                             unsigned greetings) {
-    enum { HOSTS_MAX_TRY = 5 };
+    enum { HOSTS_MAX_TRY = 5 }; /* the default of Exim's hosts_max_try */
     if (request->reply == NULL || request->reply[0] != '4' || service->segment.handle == NULL) {
         return;
     }
@@ -186,39 +214,47 @@ static void report_replies_of_earlier_hosts(struct service *service, const struc
 static bool refuses_only_some(const struct service *service, const struct client *client,
                               const char *event) {
     if (strcmp(event, "msg:fail:delivery") == 0) {
-        return attempt_has_other_recipients(service, client, true);
+        return attempt_has_other_recipients(service, client, /* is_bounce = */ true);
     }
     if (strcmp(event, "msg:rcpt:host:defer") == 0) {
         return strncmp(empty_if_null(client->request.reply), "45", 2) == 0 &&
-               attempt_has_other_recipients(service, client, false);
+               attempt_has_other_recipients(service, client, /* is_bounce = */ false);
     }
     return strcmp(event, "msg:rcpt:defer") == 0;
 }
 
+/* Note that a host has failed, unless its outage is short enough to be excused.
+ * @param process  NULL: it is unknown */
 static void note_host_error(struct service *service, const struct facts *facts,
                             struct exim_process *process) {
-    if (process == NULL || !host_errors_excuse(service, facts, &process->transport)) {
-        struct host_notes *notes = find_or_add_mx_host_state(facts->request.to.host);
-        notes->has_failed = true;
-        notes->cached.used_at = service_clock();
+    if (process != NULL) {
+        const bool is_excused = host_errors_excuse(service, facts, &process->transport);
+        if (is_excused) {
+            return;
+        }
     }
+
+    struct host_notes *notes = find_or_add_mx_host_state(facts->request.to.host);
+    notes->has_failed = true;
+    notes->cached.used_at = service_clock();
 }
 
 static void note_deferred_recipient(struct envelope *envelope, const struct request *request) {
     envelope->deferred++;
     if (strncmp(empty_if_null(request->reply), "452", 3) == 0) {
-        envelope->with_452++;
+        envelope->deferred_with_452++;
     }
 }
 
 /* Answer the events about a failure. Exim also raises them if one of our limits has refused. */
-static void report_smtp_failure_event(struct service *service, struct client *client,
-                                      const struct facts *facts) {
+static void answer_failure_event(struct service *service, struct client *client,
+                                 const struct facts *facts) {
     struct exim_process *process = exim_find_process(service, client->pid);
     const bool was_refused =
-        facts->is_refused || (process != NULL && process->transport.verdict >= HOST_RENEWED);
+        facts->is_refused || (process != NULL && transport_is_refused(&process->transport));
     const bool is_partial = refuses_only_some(service, client, facts->event);
 
+    /* Update the bill, the attempt and the transport's count of recipients. */
     if (strcmp(facts->event, "msg:fail:delivery") == 0) {
         refund_note_recipient(service, &client->request, MAIL_REJECTED);
     }
@@ -237,6 +273,7 @@ static void report_smtp_failure_event(struct service *service, struct client *cl
     }
     part->greetings = 0;
 
+    /* Pass the receiver's reply to the limits, and answer. */
     if (is_partial) {
         client_append(client, "ok\n");
     } else {
@@ -247,6 +284,8 @@ static void report_smtp_failure_event(struct service *service, struct client *cl
     }
 }
 
+/* Answer msg:delivery. The answer for the first recipient of a part can name queued messages that
+ * Exim is to start (starts.h). */
 static void answer_delivered_recipient(struct service *service, struct client *client,
                                        const struct facts *facts) {
     const struct request *request = &client->request;
@@ -254,18 +293,19 @@ static void answer_delivered_recipient(struct service *service, struct client *c
     part_of(request)->greetings = 0;
 
     struct account *account = &part_of(request)->account;
-    const bool is_first = account->delivered == 0;
+    const bool is_first_recipient = account->delivered == 0;
     account->delivered++;
     refund_note_recipient(service, request, MAIL_ACCEPTED);
 
     client_append(client, "ok");
-    if (is_first) {
+    if (is_first_recipient) {
         starts_append_ids(service, client, facts);
     }
     client_append(client, "\n");
 }
 
-static void exim_free_process_state(struct service *service, struct exim_process *process) {
+/* The hook for a process that has ended: settle its refunds and outcomes, and free its record. */
+static void finish_process(struct service *service, struct exim_process *process) {
     refunds_finish(service, &process->parent);
     attempts_finish(service, &process->parent);
     parent_free_names(&process->parent);
@@ -278,7 +318,7 @@ static void dispatch_delivery_event(struct service *service, struct client *clie
     struct process *process = watch_for_process_exit(service, client->pid);
     if (process != NULL && process->exim == NULL) {
         process->exim = calloc(1, sizeof *process->exim);
-        process->free_exim = exim_free_process_state;
+        process->free_exim = finish_process;
     }
     if (process == NULL || process->exim == NULL) {
         client_append(client, "no mail waits: slotshare-socket cannot see this process. Run it in "
@@ -323,11 +363,12 @@ static void answer_address_event(struct service *service, struct client *client,
 
 void exim_answer(struct service *service, struct client *client, char *words) {
     struct facts facts;
-    const char *invalid_word = parse_exim_request_fields(&facts, words);
-    fill_request_from_exim_fields(client, &facts);
+    const char *invalid_word = parse_facts(&facts, words);
+    fill_request_from_facts(client, &facts);
     service->names_messages = true;
     service->server = "Exim";
 
+    /* These two events are about the address's own domain. */
     if (strcmp(facts.event, "address") == 0) {
         answer_address_event(service, client, &facts);
         return;
@@ -337,6 +378,7 @@ void exim_answer(struct service *service, struct client *client, char *words) {
         return;
     }
 
+    /* From here on, one domain can stand for all that share a batch to a smarthost (grouping.h). */
     if (strcmp(facts.event, "routed") == 0) {
         (void)starts_note_attempt(service, client, &facts);
         grouping_decide(service, client, &facts);
@@ -354,7 +396,7 @@ void exim_answer(struct service *service, struct client *client, char *words) {
         host_errors_note_delivery(&facts);
         answer_delivered_recipient(service, client, &facts);
     } else if (strncmp(facts.event, "msg:", strlen("msg:")) == 0) {
-        report_smtp_failure_event(service, client, &facts);
+        answer_failure_event(service, client, &facts);
     } else {
         dispatch_delivery_event(service, client, &facts);
     }

@@ -1,11 +1,15 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * The pattern of the retry rule that keeps a refusal from bouncing or delaying mail: an address
- * list with the hosts and domains that have had no slot in one delivery, or an excused error.
+ * Keep a refusal from bouncing or delaying mail, by giving it a retry rule of one second.
  *
- * The parent picks retry rules after it has dropped its groups (deliver.c:7286), so it cannot reach
- * the service's socket. A second one is open to all users. It reads nothing, and tells each process
- * only of its own delivery. For /run/slotshare/socket, it is /run/slotshare-open/socket.
+ * The pattern of that rule is an address list, which Exim requests from the service. It names the
+ * hosts and domains that have had no slot in one delivery, and the hosts with an excused error
+ * (host_errors.c). For example, "*@mx.example.com : " matches one host, and "*" matches everything.
+ *
+ * Exim's parent process picks retry rules after it has dropped its groups (deliver.c:7286), so it
+ * cannot reach the service's socket. A second socket is open to all users. The service reads
+ * nothing there, and answers each process only about its own delivery. For /run/slotshare/socket,
+ * the second one is /run/slotshare-open/socket.
  */
 #include <limits.h>
 #include <stdio.h>
@@ -17,6 +21,9 @@
 
 #include "tools/adapters/exim/service/delivery.h"
 
+enum { PATTERN_BYTES = 16 * LINE_BYTES }; /* a longer pattern is replaced by "*" */
+
+/* A host or domain in the list of a parent. */
 struct name {
     struct name *next;
     enum name_kind kind;
@@ -70,7 +77,8 @@ static bool is_plain_name(const char *text) {
     return !is_ip_address;
 }
 
-/* @return false: the pattern must match everything */
+/* Write the items of the address list for a parent's names, each followed by a separator.
+ * @return false: the list is incomplete, so the pattern must match everything */
 static bool write_retry_rule_pattern(const struct parent *parent, FILE *out) {
     for (const struct name *name = parent->names; name != NULL; name = name->next) {
         if (name->kind == POSTPONED_HOST) {
@@ -83,7 +91,9 @@ static bool write_retry_rule_pattern(const struct parent *parent, FILE *out) {
             return false;
         } else if (name->kind == REFUSED_HOST || name->kind == EXCUSED_HOST) {
             (void)fprintf(out, "*@%s : ", name->text);
-        } else { /* the key of an unusual recipient is "<SENDER>" */
+        } else {
+            /* Match each recipient in the domain, but no key of a host, which begins with "*@".
+             * The second item is for an unusual recipient, whose key is "<SENDER>". */
             (void)fprintf(out, "^(?![*]@).*@%s$ : ^([*]@)?< : ", name->text);
         }
     }
@@ -95,8 +105,8 @@ static bool write_retry_rule_pattern(const struct parent *parent, FILE *out) {
 void exim_answer_retry_rule_query(struct service *service) {
     struct ucred peer;
     socklen_t size = sizeof peer;
-    char text[16 * LINE_BYTES];
-    long length = -1;
+    char text[PATTERN_BYTES];
+    long length = -1; /* of the pattern; -1: there is none */
 
     const int fd = accept4(service->listen_open, NULL, NULL, SOCK_NONBLOCK | SOCK_CLOEXEC);
     if (fd < 0) {
@@ -107,7 +117,8 @@ void exim_answer_retry_rule_query(struct service *service) {
     const struct exim_process *process = is_known ? exim_find_process(service, peer.pid) : NULL;
     FILE *out = process != NULL ? fmemopen(text, sizeof text, "w") : NULL;
     if (out != NULL) {
-        if (write_retry_rule_pattern(&process->parent, out) && fflush(out) == 0) {
+        const bool is_complete = write_retry_rule_pattern(&process->parent, out);
+        if (is_complete && fflush(out) == 0) {
             length = ftell(out);
         }
         (void)fclose(out);
@@ -128,6 +139,7 @@ void ensure_retry_rule_socket_listens(struct service *service) {
     enum { RETRY_MS = 10000, DIRECTORY_MODE = 0755, SOCKET_MODE = 0666 };
     static int64_t retry_at;
     char path[PATH_MAX];
+    /* The last component of the main socket's path, with its slash. */
     const char *file = service->socket != NULL ? strrchr(service->socket, '/') : NULL;
     if (service->listen_open >= 0 || file == NULL || service_clock() < retry_at) {
         return;

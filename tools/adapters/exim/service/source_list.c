@@ -1,6 +1,11 @@
 /* SPDX-License-Identifier: MIT */
-/* Rewrite the setting source= in a request of Exim, so that a list of one address is parsed as a
- * plain word. */
+/*
+ * Rewrite the setting source= in a request of Exim, so that a list of one address is parsed as a
+ * plain word. For example, "source=<, 192.0.2.1" becomes "source=192.0.2.1", padded with blanks.
+ *
+ * Exim's lists are separated by colons, unless they begin with "<" and another separator. A doubled
+ * separator stands for itself. The plain address is never longer, so it is written in place.
+ */
 #include "tools/adapters/exim/service/source_list.h"
 
 #include <arpa/inet.h>
@@ -28,7 +33,9 @@ static char *read_item(char *next, char separator, char out[INET6_ADDRSTRLEN]) {
             }
             next++;
         }
-        out[length++] = *next++;
+        out[length] = *next;
+        length++;
+        next++;
     }
     out[length] = '\0';
     return next;
@@ -52,7 +59,11 @@ void source_list_unwrap(char *words) {
 
     char address[INET6_ADDRSTRLEN];
     char *end = read_item(next, separator, address);
-    if (!is_address(address) || end[strspn(end, blanks)] == separator) {
+    if (!is_address(address)) {
+        return;
+    }
+    const bool has_more_items = end[strspn(end, blanks)] == separator;
+    if (has_more_items) {
         return;
     }
 

@@ -1,6 +1,17 @@
 /* SPDX-License-Identifier: MIT */
-/* Remember the messages that a limit has left in Exim's queue, and choose which of them a
- * successful delivery starts. */
+/*
+ * Remember the messages that a limit has left in Exim's queue, and choose which of them a
+ * successful delivery starts, so that free slots need not wait for the next queue run.
+ *
+ * A *candidate* is such a message. Its *class* is the backlog's record of the mail that has the
+ * same binding, domain and host. A delivery is answered with the IDs of candidates that wait for
+ * one of its own limits, and that would get a slot. Each of these becomes a *start*, with these
+ * steps:
+ *
+ *     START_NAMED    its ID is in an answer, but no process has asked about it yet
+ *     START_ROUTING  its process has asked before routing
+ *     START_ROUTED   its process has asked after routing, and so competes for a slot itself
+ */
 #include "tools/adapters/exim/service/starts.h"
 
 #include <ctype.h>
@@ -16,25 +27,26 @@
 
 enum {
     CANDIDATES = 1 << 16,
-    KEPT_MS = 60 * 60 * 1000, /* a queue run through a large backlog can take that long */
-    PER_DELIVERY = 2,         /* so that deliveries double with each round */
-    FULL_CLASSES_MAX = 3,     /* each costs a delivery one more search */
+    KEPT_MS = 60 * 60 * 1000, /* life of a candidate: a run of a large queue can take so long */
+    PER_DELIVERY = 2,         /* starts for one delivery, so that they double each round */
+    FULL_CLASSES_MAX = 3,     /* classes without room that a delivery skips; each costs a search */
     WAITERS_MAX = 2,          /* enough to hand a slot on at once; new mail waits behind them */
     STARTS_MAX = 50,          /* as the queue_run_max of `slotshare exim on` */
-    UNROUTED_MAX = 8,         /* these list the spool, which takes long if it is large */
-    /* Without a limit of connections, nothing says how many the receiver takes. This is Exim's
-     * default queue_run_max. */
+    UNROUTED_MAX = 8, /* starts before START_ROUTED; each lists the spool, which can be slow */
+    /* The most starts for mail without a limit of connections, where nothing says how many the
+     * receiver takes. This is Exim's default queue_run_max. */
     UNLIMITED_MAX = 5,
     SHORT_RETRY_MS = 2000, /* the second of the short retry rule, which Exim rounds */
-    /* A start never asks if its message is gone or frozen. On a busy host, it asks late. */
+    /* How long a start can take to ask. It never asks if its message is gone or frozen, and on a
+     * busy host it asks late. */
     SILENT_MS = 30000
 };
 
 /* A message that can be started. */
 static struct candidate {
     struct cached cached;              /* the hash of its ID, and since when it is due, in ms */
-    const struct backlog_class *class; /* valid while that has class_key */
-    uint64_t class_key;
+    const struct backlog_class *class; /* an entry of a cache, which can be replaced */
+    uint64_t class_key;                /* `class` is valid while it has this key */
     uint64_t crowded_host; /* the hash of the host that has had too many connections; 0: none */
     pid_t parent;          /* the process that has deferred it */
     unsigned recipients;
@@ -47,7 +59,7 @@ static int64_t candidates_until; /* when the last of them is forgotten */
 static struct start {
     enum { START_UNUSED, START_NAMED, START_ROUTING, START_ROUTED } step;
     uint64_t message;  /* the hash of its ID */
-    uint64_t limit;    /* the holding_id of its class */
+    uint64_t limit_id; /* the limit for which it has waited */
     int64_t silent_at; /* when START_NAMED ends without a request */
     pid_t parent;      /* its process, from START_ROUTING on */
 } starts[STARTS_MAX];
@@ -62,6 +74,7 @@ static bool is_running(const struct service *service, pid_t pid) {
     return false;
 }
 
+/* The lowest bit keeps a key from being 0, which marks a free entry. */
 static uint64_t key_of_message(const struct request *request) {
     return exim_hash(request->message, 0) | 1;
 }
@@ -99,7 +112,8 @@ static struct start *find_unused_start(void) {
     return unrouted < UNROUTED_MAX ? unused : NULL;
 }
 
-/* @return false: the client's message is not one that was started */
+/* If the client delivers a started message, record its process and its step.
+ * @return false: the client's message was not started */
 static bool note_step_of_start(struct service *service, const struct client *client,
                                bool is_routed) {
     const uint64_t message = key_of_message(&client->request);
@@ -128,6 +142,9 @@ static bool has_form(const char *id, const char *form) {
     return *id == '\0';
 }
 
+/* Remember the client's message, unless `exim -q` cannot start it.
+ * @param due_at  when it can be started at the earliest, in ms
+ * @param crowded_host  as in struct candidate */
 static void add_candidate(struct service *service, const struct client *client, int64_t due_at,
                           uint64_t crowded_host) {
     const struct request *request = &client->request;
@@ -145,7 +162,7 @@ static void add_candidate(struct service *service, const struct client *client, 
 
     const uint64_t key = key_of_message(request);
     struct candidate *candidate = CACHE_PLACE(candidates, key);
-    *candidate = (struct candidate){.cached = {key, due_at},
+    *candidate = (struct candidate){.cached = {.key = key, .used_at = due_at},
                                     .class = class,
                                     .class_key = class->cached.key,
                                     .crowded_host = crowded_host,
@@ -156,7 +173,7 @@ static void add_candidate(struct service *service, const struct client *client, 
 }
 
 void starts_note_deferral(struct service *service, const struct client *client) {
-    add_candidate(service, client, service_clock(), 0);
+    add_candidate(service, client, service_clock(), /* crowded_host = */ 0);
 }
 
 void starts_note_failure(struct service *service, const struct client *client) {
@@ -183,17 +200,20 @@ bool starts_note_attempt(struct service *service, const struct client *client,
     if (candidate->cached.key == key && candidate->parent != client->pid) {
         *candidate = (struct candidate){0};
     }
-    return note_step_of_start(service, client, strcmp(facts->event, "routed") == 0);
+
+    const bool is_routed = strcmp(facts->event, "routed") == 0;
+    return note_step_of_start(service, client, is_routed);
 }
 
 /* The choice of what one delivery starts. */
 struct search {
     struct limits_view limits;                          /* of that delivery */
     uint64_t host;                                      /* the hash of its host */
-    const struct backlog_class *full[FULL_CLASSES_MAX]; /* those that were found without room */
+    const struct backlog_class *full[FULL_CLASSES_MAX]; /* classes that have no room */
     int full_count;
 };
 
+/* Does the candidate wait for a limit of the delivery, and is there no other reason to skip it? */
 static bool is_wanted(const struct search *search, const struct candidate *candidate) {
     if (candidate->crowded_host != 0 && candidate->crowded_host != search->host) {
         return false;
@@ -236,18 +256,20 @@ static struct candidate *find_candidate(const struct service *service,
 static bool has_room(struct service *service, const struct candidate *candidate,
                      const struct request *settings) {
     const struct backlog_class *class = candidate->class;
-    struct slotshare_connection to = {class->binding, class->domain, class->host};
+    struct slotshare_connection to = {
+        .binding = class->binding, .domain = class->domain, .host = class->host};
     struct slotshare_explanation why;
     struct limits_view limits;
     if (explain_connection(service, &to, candidate->recipients, &why, &limits) != SLOTSHARE_OK) {
         return false;
     }
 
-    /* Count the started messages that have the same limits. */
+    /* Count the starts that have waited for one of these limits. Those that are not routed yet are
+     * not among a limit's waiters. */
     int started = 0;
     int unrouted = 0;
     for (const struct start *start = starts; start < starts + STARTS_MAX; start++) {
-        if (start->step != START_UNUSED && limits_find(&limits, start->limit) != NULL) {
+        if (start->step != START_UNUSED && limits_find(&limits, start->limit_id) != NULL) {
             started++;
             if (start->step != START_ROUTED) {
                 unrouted++;
@@ -264,10 +286,11 @@ static bool has_room(struct service *service, const struct candidate *candidate,
 
         const int cost = bound_cost_of_message(bound, candidate->recipients);
         const int fitting = MAX(bound->share - bound->in_use, 0) / cost;
+        /* A few messages more than fit may wait, so that a slot is handed on at once. */
         if (bound->waiting + unrouted >= fitting + MIN(settings->waiters, WAITERS_MAX)) {
             return false;
         }
-        if (bound->window_ms == 0) {
+        if (bound->window_ms == 0) { /* only a limit of open connections has no window */
             limits_connections = true;
         }
     }
@@ -306,7 +329,7 @@ void starts_append_ids(struct service *service, struct client *client, const str
         client_append(client, " %s", candidate->id);
         *start = (struct start){.step = START_NAMED,
                                 .message = candidate->cached.key,
-                                .limit = candidate->class->holding_id,
+                                .limit_id = candidate->class->holding_id,
                                 .silent_at = service_clock() + SILENT_MS};
         *candidate = (struct candidate){0};
         named++;

@@ -1,9 +1,21 @@
 /* SPDX-License-Identifier: MIT */
-/* A transport of a delivery: give it the reserved slot or another one, and count its message. Once
- * it has been refused a host, it is refused all further ones, so that mail stays off a backup. */
+/*
+ * Answer a *transport*: the process that Exim forks to send one batch of addresses.
+ *
+ * Its parent has usually reserved a slot (parent.c). The transport walks through a list of hosts,
+ * and asks at these steps for each of their IP addresses:
+ *
+ *     host          claim the reservation, and choose the key of Exim's retry record
+ *     tcp:connect   use the reservation if it fits, or wait for another slot
+ *     smtp:connect  count the message, and tie the slot to the connection (also at smtp:ehlo)
+ *     further       count a further message to the same batch
+ *     tcp:close     end the *lease*, which is the service's record of the slot
+ *
+ * To Exim, a refusal here is a failure of the host. So once a transport has been refused a host, it
+ * is refused all further ones, which keeps the mail off a backup.
+ */
 #include <inttypes.h>
 #include <stdio.h>
-#include <stdlib.h>
 #include <string.h>
 
 #include "tools/adapters/exim/service/attempt.h"
@@ -15,26 +27,27 @@
 #include "tools/adapters/socket/line/counting.h"
 
 enum {
-    GREETED_MS = 5000,  /* longest wait for a rate limit while a connection is open */
-    RENEWED_MS = 10000, /* see renewed_until */
-    ADDRESSES = 4096
+    CONNECTED_WAIT_MS = 5000,      /* longest wait for a rate limit while a connection is open */
+    RENEWED_MS = 10000,            /* see renewed_until */
+    OVERSIZED_MS = 60 * 60 * 1000, /* how long a batch is known to have too many recipients */
+    ADDRESSES = 4096,              /* the size of renewed_until */
+    BOTH_STAGES = 0 /* for count_stage(): count a message as an attempt, and as accepted */
 };
 
 /* If a refused address has a retry record that is due, Exim renews that one (smtp.c:5767). Other
- * mail would skip the address for a second, and go to the backup. So it is refused until this time,
- * in ms. */
+ * mail would skip the address for a second, and go to the backup. So other mail is refused the
+ * address until this time, in ms. The index is the hash of the address. */
 static int64_t renewed_until[ADDRESSES];
 
-static bool is_refused(const struct transport *transport) {
-    return transport->verdict >= HOST_RENEWED;
-}
-
-/* A domain without a name makes the retry rule match all. */
+/* Give the domain of a request the short retry rule. A batch with a leader can have several domains
+ * (grouping.h). It is recorded without a name, which makes the rule match all. */
 static void record_refused_domains(struct parent *parent, const struct request *request) {
     const char *domain = grouping_has_leader(request) ? NULL : request->to.domain;
     parent_record_host_or_domain(parent, REFUSED_DOMAIN, domain);
 }
 
+/* Refuse the transport this host and all further ones, and record the host and the domain for the
+ * short retry rule. If a probe is under way, the batches behind it are postponed, too. */
 static void mark_host_refused(struct service *service, const struct request *request,
                               struct transport *transport) {
     struct parent *parent = find_parent_delivery_process(service, request);
@@ -53,6 +66,7 @@ static void mark_host_refused(struct service *service, const struct request *req
     }
 }
 
+/* The hook for a transport that gets no slot, or whose message cannot be counted. */
 static void on_slot_refused(struct service *service, struct client *client, int result) {
     struct exim_process *process = exim_find_process(service, client->pid);
     if (result_defers_mail(&client->request, result) && process != NULL) {
@@ -65,9 +79,8 @@ static void on_slot_refused(struct service *service, struct client *client, int 
     }
 
     if (result == SLOTSHARE_ERECIPIENTS) {
-        enum { OVERSIZED_MS = 60 * 60 * 1000 };
-        part_of(&client->request)->oversized =
-            (struct oversized){client->request.recipients, service_clock() + OVERSIZED_MS};
+        part_of(&client->request)->oversized = (struct oversized){
+            .recipients = client->request.recipients, .until = service_clock() + OVERSIZED_MS};
     }
     answer_no_slot(service, client, result);
 }
@@ -94,7 +107,13 @@ static bool is_reservation_of_part(struct lease *lease, uint64_t part) {
            line_lease_of(lease)->exim.part == part;
 }
 
-/* Batches of one part can have different hosts, so prefer a reservation with the same limits. */
+/* @param limits  a result of hash_limits_of_request() */
+static bool lease_has_limits(struct lease *lease, uint64_t limits) {
+    return line_lease_of(lease)->exim.limits == limits;
+}
+
+/* Give the transport a slot that its parent has reserved for this part, if there is one. Batches of
+ * one part can have different hosts, so prefer a reservation with the same limits. */
 static void claim_reservation(struct service *service, const struct request *request,
                               const struct process *process) {
     const uint64_t part = part_of(request)->cached.key;
@@ -105,8 +124,7 @@ static void claim_reservation(struct service *service, const struct request *req
         if (!is_reservation_of_part(lease, part)) {
             continue;
         }
-        if (best == NULL || line_lease_of(best)->exim.limits != limits ||
-            line_lease_of(lease)->exim.limits == limits) {
+        if (best == NULL || !lease_has_limits(best, limits) || lease_has_limits(lease, limits)) {
             best = lease;
         }
     }
@@ -117,7 +135,8 @@ static void claim_reservation(struct service *service, const struct request *req
     }
 }
 
-/* Handle the first request of a transport. */
+/* Handle the first request of a transport. If the part's probe has no transport yet, take this for
+ * it. */
 static void begin_transport(struct service *service, struct client *client,
                             const struct facts *facts, struct process *process) {
     const struct request *request = &client->request;
@@ -133,6 +152,10 @@ static void begin_transport(struct service *service, struct client *client,
     }
 }
 
+static bool has_renewed_retry_record(uint64_t address) {
+    return renewed_until[address % ADDRESSES] > service_clock();
+}
+
 static bool may_be_refused_for_other_batch(const struct parent *parent,
                                            const struct request *request) {
     return parent == NULL || parent->is_incomplete ||
@@ -140,29 +163,33 @@ static bool may_be_refused_for_other_batch(const struct parent *parent,
 }
 
 /* Answer Exim's option retry_include_ip_address. Exim expands it before it tries or skips an
- * address, and again after a failure if the address has had no retry record. */
+ * address, and again after a failure if the address has had no retry record. "no" gives the retry
+ * record a key that other mail does not look up. */
 void exim_answer_before_trying_host(struct service *service, struct client *client,
                                     const struct facts *facts, struct process *process) {
     const struct request *request = &client->request;
     struct transport *transport = &process->exim->transport;
     struct parent *parent = find_parent_delivery_process(service, request);
     const uint64_t address = facts->address_key;
-    const bool is_new = address != transport->address;
-    const bool hides_error = !is_new && transport->step == TRANSPORT_HIDING_ERROR;
+    const bool is_new_address = address != transport->address;
+    const bool hides_error = !is_new_address && transport->step == TRANSPORT_HIDING_ERROR;
 
-    if (transport->address == 0) {
+    const bool is_first_request = transport->address == 0;
+    if (is_first_request) {
         begin_transport(service, client, facts, process);
     }
-    if (transport->verdict == HOST_RENEWED && !is_new) {
+    /* Exim asks again after the refusal, so the address has had no retry record to renew. */
+    if (transport->verdict == HOST_RENEWED && !is_new_address) {
         renewed_until[address % ADDRESSES] = 0;
     }
 
-    /* Exim silently skips a host that was refused for another batch (retry.c:161), unless it has
-     * another key. If it skips a doubtful host even so, that is a refusal for this batch, too. */
+    /* Exim silently skips a host that was refused for another batch (retry.c:161), unless the retry
+     * record has another key. If Exim asks again while the verdict is still HOST_DOUBTFUL, it has
+     * skipped that host. That is a refusal for this batch, too. */
     const bool was_refused = transport->verdict != HOST_ALLOWED || facts->is_refused;
-    if (was_refused || (is_new && renewed_until[address % ADDRESSES] > service_clock())) {
+    if (was_refused || (is_new_address && has_renewed_retry_record(address))) {
         mark_host_refused(service, request, transport);
-    } else if (is_new && may_be_refused_for_other_batch(parent, request)) {
+    } else if (is_new_address && may_be_refused_for_other_batch(parent, request)) {
         transport->verdict = HOST_DOUBTFUL;
         part_of(request)->is_postponed = true;
         record_refused_domains(parent, request);
@@ -198,8 +225,11 @@ static void end_leases(struct service *service, struct process *process) {
     (void)lease_sweep(service, &service->leases);
 }
 
-/* Count the message of a lease, unless that has been done. */
-static void count_message(struct service *service, struct client *client, struct lease *lease) {
+/* Count the message of a lease, unless that has been done, and answer the client. This can wait for
+ * a rate limit.
+ * @param lease  NULL: there is nothing to count */
+static void count_message_and_answer(struct service *service, struct client *client,
+                                     struct lease *lease) {
     if (lease == NULL || !booking_is_reserved(&lease->booking)) {
         client_append(client, "ok\n");
         return;
@@ -209,11 +239,12 @@ static void count_message(struct service *service, struct client *client, struct
     client->request.id = client->lease_id;
     client->request.recipients = line_lease_of(lease)->exim.recipients;
     client->request.hooks = &delivery_hooks;
-    client->deadline = service_clock() + GREETED_MS;
+    client->deadline = service_clock() + CONNECTED_WAIT_MS;
     answer_send_request(service, client);
 }
 
-/* Is this the reservation for such a connection, or the slot of an unreachable address? */
+/* Can the lease serve this connection? It is the reservation, or the slot of an address that was
+ * unreachable. It must be valid, cover the recipients, and have the same limits. */
 static bool lease_matches_connection(struct service *service, struct lease *lease,
                                      const struct request *request) {
     if (lease == NULL || lease->until <= service_clock()) {
@@ -225,7 +256,7 @@ static bool lease_matches_connection(struct service *service, struct lease *leas
     if (line_lease_of(lease)->exim.recipients < request->recipients) {
         return false;
     }
-    return line_lease_of(lease)->exim.limits != 0 &&
+    return line_lease_of(lease)->exim.limits != NO_USABLE_LIMITS &&
            line_lease_of(lease)->exim.limits == hash_limits_of_request(service, request);
 }
 
@@ -272,11 +303,15 @@ static void note_connection_attempt(struct service *service, struct client *clie
     }
     attempt_note_host(service, client, facts);
 
+    /* A refund to the sender can be waiting for this retry. */
     const uint64_t mail = exim_hash(request->message, 0);
-    if (receipts_await_retry(mail) && hash_limits_of_request(service, request) != 0) {
+    if (receipts_await_retry(mail) &&
+        hash_limits_of_request(service, request) != NO_USABLE_LIMITS) {
         receipts_note_retry(service->segment.handle, mail); /* a closed host gets no attempt */
     }
-    if (refund_note_transaction(service, client, facts)) {
+
+    const bool must_count_again = refund_note_transaction(service, client, facts);
+    if (must_count_again) {
         transport->counted[0] = '\0';
     }
     if (!transport->pipelines) {
@@ -296,7 +331,8 @@ void exim_answer_tcp_connect_event(struct service *service, struct client *clien
     struct transport *transport = &process->exim->transport;
     struct lease *lease = find_own_lease(service, client);
 
-    request->recipients = estimate_recipients(facts, 2);
+    request->recipients = estimate_recipients(facts, /* min_recipients = */ 2);
+    /* With `sends`, the message is counted together with the slot. */
     request->sends = !can_count_message_at_greeting(facts, transport);
     request->burst = 0;
     request->waiters = 0;
@@ -307,7 +343,7 @@ void exim_answer_tcp_connect_event(struct service *service, struct client *clien
         acquire_slot_until_process_exit(service, client, &callout_hooks);
         return;
     }
-    if (is_refused(transport) || facts->is_refused) {
+    if (transport_is_refused(transport) || facts->is_refused) {
         refuse_further_host(service, client, process, transport);
         return;
     }
@@ -321,13 +357,17 @@ void exim_answer_tcp_connect_event(struct service *service, struct client *clien
         return;
     }
 
+    /* The reservation becomes the slot of this connection, and no longer expires. */
     remember_host(transport, request);
     lease->until = INT64_MAX;
     line_lease_of(lease)->exim.recipients = request->recipients;
-    count_message(service, client, request->sends ? lease : NULL);
+    struct lease *to_count = request->sends ? lease : NULL; /* otherwise, the greeting counts it */
+    count_message_and_answer(service, client, to_count);
 }
 
-/* Without this, the slot lasts until tcp:close, or until the process ends. */
+/* Let the slot last as long as the kernel has the connection. Otherwise, it lasts until tcp:close,
+ * or until the process ends.
+ * @param text  the addresses and ports of both ends */
 static void tie_lease_to_tcp_connection(struct service *service, struct lease *lease,
                                         const char *text) {
     struct connection_ends ends;
@@ -346,13 +386,15 @@ void exim_answer_smtp_greeting_event(struct service *service, struct client *cli
     struct lease *lease = find_own_lease(service, client);
     const bool is_banner = !facts->is_callout && strcmp(facts->event, "smtp:connect") == 0;
 
-    if (is_banner && transport->step == TRANSPORT_UNKNOWN) { /* so its message was not counted */
+    /* The transport has begun under an earlier service, so its message was not counted. */
+    if (is_banner && transport->step == TRANSPORT_UNKNOWN) {
         mark_host_refused(service, &client->request, transport);
         client_append(client, "no mail waits, because slotshare-socket has just restarted\n");
         return;
     }
     if (is_banner && transport->step < TRANSPORT_CONNECTING) {
-        transport->pipelines = true; /* only then does this event precede tcp:connect */
+        /* This event precedes tcp:connect only if Exim pipelines. */
+        transport->pipelines = true;
         client_append(client, "ok\n");
         return;
     }
@@ -369,12 +411,13 @@ void exim_answer_smtp_greeting_event(struct service *service, struct client *cli
     transport->greeted_by = transport->address;
     attempt_note_greeting(service, client);
     refund_note_greeting(service, client);
+    /* An older configuration reports no deliveries, so the greeting stands for one. */
     if (lease != NULL && !lease_is_tied(lease) && !facts->has_outcomes) {
         backlog_note_sent(service, &client->request);
     }
 
     tie_lease_to_tcp_connection(service, lease, client->request.ends);
-    count_message(service, client, lease);
+    count_message_and_answer(service, client, lease);
 }
 
 /* After tcp:close, the transport can turn to another host. */
@@ -386,16 +429,19 @@ void exim_handle_tcp_close_event(struct service *service, struct process *proces
 
 /* ---- a further message of a batch ---- */
 
+/* Have the limits of this request counted the transport's message at its last connection? */
 static bool has_limits_of_last_connection(struct service *service, const struct request *request,
                                           const struct transport *transport) {
     struct slotshare_explanation why;
     struct limits_view limits = {0};
     (void)read_limits_of_request(service, request, &why, &limits);
-    return limits.message_key == strtoull(transport->counted, NULL, 16);
+    return limits.message_key == transport_counted_key(transport);
 }
 
-/* Its recipients are counted, but the library counts no message without one. So leave out the
- * sender, or all limits, if they count no messages. @return as slotshare_count() */
+/* Count a message whose recipients are counted already. The library counts no message without a
+ * recipient, so this costs one too many. To avoid that where possible, count nothing if no limit is
+ * one of messages, and leave out the sender if none of its limits is.
+ * @return as slotshare_count() */
 static int count_further_message(struct service *service, struct slotshare_connection to,
                                  const struct limits_view *limits, int64_t stage) {
     bool counts_messages = false;
@@ -403,7 +449,7 @@ static int count_further_message(struct service *service, struct slotshare_conne
     for (const struct bound *bound = limits->bound; bound < limits->bound + limits->count;
          bound++) {
         if (bound->unit == SLOTSHARE_UNIT_MESSAGES &&
-            (stage == 0 || bound_counts_accepted(bound))) {
+            (stage == BOTH_STAGES || bound_counts_accepted(bound))) {
             counts_messages = true;
             if (bound_is_by_sender(bound)) {
                 counts_sender = true;
@@ -411,7 +457,8 @@ static int count_further_message(struct service *service, struct slotshare_conne
         }
     }
 
-    char binding[SLOTSHARE_BINDING_MAX + 1]; /* with its address */
+    /* Cut the sender from the binding, where it follows a comma. The source address stays. */
+    char binding[SLOTSHARE_BINDING_MAX + 1];
     if (!counts_sender && to.binding != NULL) {
         (void)snprintf(binding, sizeof binding, "%.*s", (int)strcspn(to.binding, ","), to.binding);
         to.binding = binding;
@@ -419,17 +466,18 @@ static int count_further_message(struct service *service, struct slotshare_conne
     if (!counts_messages) {
         return SLOTSHARE_OK;
     }
-    return count_stage(service->segment.handle, to, 1, stage, NULL);
+    return count_stage(service->segment.handle, to, /* recipients = */ 1, stage, NULL);
 }
 
-/* A refusal here is no failure of the host: Exim writes no retry record, and tries no backup. */
+/* Count a further message and answer, or schedule another call if a rate limit may soon admit it. A
+ * refusal here is no failure of the host: Exim writes no retry record, and tries no backup. */
 static void wait_for_further_message(struct service *service, struct client *client) {
     const struct request *request = &client->request;
     struct slotshare_connection to = names_for_limits(service, request);
     struct slotshare_explanation why;
     struct limits_view limits;
 
-    int result = explain_connection(service, &to, 1, &why, &limits);
+    int result = explain_connection(service, &to, /* recipients = */ 1, &why, &limits);
     if (result == SLOTSHARE_OK) {
         result = count_further_message(service, to, &limits, request->stage);
     }
@@ -439,9 +487,12 @@ static void wait_for_further_message(struct service *service, struct client *cli
     }
 
     const bool may_wait =
-        result == SLOTSHARE_FULL && limits_find_futile(&limits, GREETED_MS) == NULL;
-    if (may_wait && schedule_request_retry(service, client, wait_for_further_message)) {
-        return;
+        result == SLOTSHARE_FULL && limits_find_futile(&limits, CONNECTED_WAIT_MS) == NULL;
+    if (may_wait) {
+        const bool is_scheduled = schedule_request_retry(service, client, wait_for_further_message);
+        if (is_scheduled) {
+            return;
+        }
     }
 
     if (result_defers_mail(request, result)) {
@@ -451,26 +502,30 @@ static void wait_for_further_message(struct service *service, struct client *cli
     answer_no_slot(service, client, result);
 }
 
-/* Answer Exim's option authenticated_sender, before each MAIL FROM but the first. After a 452 to
- * some recipients, Exim offers them to that host again (smtp.c:1359). It offers all deferred ones
- * to the next host, which its connection has counted as an attempt. To a quota, that is a further
- * message only if the last host has taken others. */
+/* Answer Exim's option authenticated_sender, before each MAIL FROM but the first. There are two
+ * cases:
+ *
+ * - The same host has replied 452 to some recipients, and Exim offers them again (smtp.c:1359).
+ *   All limits count a further message.
+ * - Exim has moved to the next host with the deferred recipients. The new connection has counted
+ *   that as an attempt. A quota counts a further message only if the last host has taken others. */
 void exim_answer_further_message(struct service *service, struct client *client,
                                  const struct facts *facts, struct transport *transport) {
     const struct envelope last = transport->envelope;
+    /* Has the last MAIL FROM got some of its recipients deferred, but not all? */
     const bool is_split = last.deferred > 0 && last.deferred < last.left;
 
     transport->envelope = (struct envelope){.left = is_split ? last.deferred : last.left};
     if (!facts->has_moved) {
         (void)refund_note_transaction(service, client, facts);
-        transport->envelope.deferred = last.deferred - last.with_452;
+        transport->envelope.deferred = last.deferred - last.deferred_with_452;
     } else if (!is_split || !has_limits_of_last_connection(service, &client->request, transport)) {
         client_append(client, "ok\n");
         return;
     }
 
     client->request.recipients = 1;
-    client->request.stage = facts->has_moved ? SLOTSHARE_COUNT_ACCEPTED : 0;
-    client->deadline = service_clock() + GREETED_MS;
+    client->request.stage = facts->has_moved ? SLOTSHARE_COUNT_ACCEPTED : BOTH_STAGES;
+    client->deadline = service_clock() + CONNECTED_WAIT_MS;
     wait_for_further_message(service, client);
 }

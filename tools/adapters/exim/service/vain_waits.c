@@ -2,22 +2,28 @@
 /*
  * Wait only once for a share of a quota that does not come.
  *
- * A larger share comes at once or much later, and no snapshot tells which. If each message of a
- * full sender waited for it, the queue runners would not get to other mail.
+ * When this host's share of a quota is used up, a delivery of Exim waits for the cluster to grant a
+ * larger one. That share comes at once or much later, and the host cannot see which. If each
+ * message of a sender with a full quota waited, the queue runners would not get to other mail. So a
+ * wait that got no slot is remembered for KEPT_MS, and *covers* similar mail, which then does not
+ * wait.
  *
- * A wait decides only about mail that is as large, and has all the same quotas. The one that
- * refuses first can be a relay's, although only the sender's is full.
+ * A wait covers only mail that has at least as many recipients, and all the same quotas. Comparing
+ * the quota that refuses first is not enough: it can be a relay's, although only the sender's is
+ * full.
  */
 #include "tools/adapters/exim/service/delivery.h"
 
 enum { WAITS = 1024, KEPT_MS = 30000 }; /* how many waits are remembered, and for how long */
 
 static struct vain_wait {
-    struct cached cached;
-    unsigned recipients;
+    struct cached cached; /* key_of_quotas(), and when the wait ended, in ms */
+    unsigned recipients;  /* of the batch that has waited */
 } waits[WAITS];
 
-/* @return a hash of all its quotas; 0: they have room on this host */
+enum { ALL_HAVE_ROOM = 0 };
+
+/* @return a hash of all quotas of a request; ALL_HAVE_ROOM: none of them is full on this host */
 static uint64_t key_of_quotas(struct service *service, const struct request *request) {
     struct slotshare_explanation why;
     struct limits_view limits = {0};
@@ -33,7 +39,7 @@ static uint64_t key_of_quotas(struct service *service, const struct request *req
             }
         }
     }
-    return all_have_room ? 0 : key;
+    return all_have_room ? ALL_HAVE_ROOM : key;
 }
 
 void vain_waits_note(struct service *service, const struct client *client) {
@@ -41,14 +47,15 @@ void vain_waits_note(struct service *service, const struct client *client) {
     if (awaited != NULL && bound_counts_accepted(awaited)) {
         const uint64_t key = key_of_quotas(service, &client->request);
         struct vain_wait *wait = CACHE_PLACE(waits, key);
-        *wait = (struct vain_wait){{key, service_clock()}, count_recipients(&client->request)};
+        *wait = (struct vain_wait){.cached = {.key = key, .used_at = service_clock()},
+                                   .recipients = count_recipients(&client->request)};
     }
 }
 
 bool vain_waits_cover(struct service *service, const struct request *request) {
     const uint64_t key = key_of_quotas(service, request);
     const struct vain_wait *wait = CACHE_PLACE(waits, key);
-    if (key == 0 || wait->cached.key != key) {
+    if (key == ALL_HAVE_ROOM || wait->cached.key != key) {
         return false;
     }
     return count_recipients(request) >= wait->recipients &&
