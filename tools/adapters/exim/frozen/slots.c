@@ -153,7 +153,7 @@ int slot_check_available(const struct settings *settings,
 struct attempt_call {
     struct call call;
     const char *alias; /* for call_resolve_alias() */
-    uint64_t retry_ms; /* from call_count_message(): when to try again; UINT64_MAX: unknown */
+    uint64_t retry_ms; /* from call_count_message(): as in slotshare_message() */
     char counter[SLOTSHARE_COUNTER_MAX + 1]; /* the argument of call_count_acquires() */
     uint64_t acquires;                       /* how often that counter has been acquired */
 };

@@ -127,10 +127,12 @@ void attempt_note_refusal(const struct service *service, const struct client *cl
     }
 }
 
-/* Subtract the recipients that an event has failed. msg:host:defer and msg:defer fail the whole
- * batch. The others fail one recipient, but msg:rcpt:defer only repeats an earlier event. After
- * 452, Exim can offer the recipient again in the same connection (smtp.c:1359). */
-static void count_failed_recipients(struct attempt *attempt, const char *event, const char *reply) {
+/* Subtract the failed recipients from those that the host may accept. msg:host:defer and msg:defer
+ * fail the whole batch. The other events fail one recipient, with two exceptions: msg:rcpt:defer
+ * only repeats an earlier event, and after 452, Exim can offer the recipient again (smtp.c:1359).
+ */
+static void subtract_failed_recipients(struct attempt *attempt, const char *event,
+                                       const char *reply) {
     if (strcmp(event, "msg:host:defer") == 0 || strcmp(event, "msg:defer") == 0) {
         attempt->undeferred = 0;
     } else if (strcmp(event, "msg:rcpt:defer") != 0 &&
@@ -148,6 +150,7 @@ void attempt_note_failure(const struct service *service, const struct client *cl
         return;
     }
 
+    /* A host that was not reached does not replace the failure at an earlier host. */
     if (reply != NULL) {
         attempt->failure = outcome_of_refusal(reply);
         COPY(attempt->reply, reply);
@@ -157,7 +160,7 @@ void attempt_note_failure(const struct service *service, const struct client *cl
         attempt->failure = MAIL_UNREACHABLE;
     }
 
-    count_failed_recipients(attempt, event, reply);
+    subtract_failed_recipients(attempt, event, reply);
 }
 
 bool attempt_has_other_recipients(const struct service *service, const struct client *client,

@@ -52,7 +52,8 @@ struct part {
     struct account account;
     /** A batch of this estimated size has had more recipients than a limit allows. */
     struct oversized {
-        int64_t recipients, until;
+        int64_t recipients;
+        int64_t until; /**< when this is forgotten, in ms */
     } oversized;
     /* The rest is about one delivery. */
     pid_t parent;
@@ -64,8 +65,8 @@ struct part {
     uint64_t stopped_host; /**< hash of the first host of batches that are postponed at once */
     /** A batch that has gone ahead without a slot, until it is greeted, refused, or has ended. */
     struct probe {
-        uint64_t host; /**< hash of the batch's first host; 0: there is no probe */
-        int64_t until;
+        uint64_t host;   /**< hash of the batch's first host; 0: there is no probe */
+        int64_t until;   /**< when the other batches stop waiting for it, in ms */
         pid_t transport; /**< the transport process that tries the host; 0: none has asked yet */
     } probe;
 };
@@ -99,8 +100,7 @@ struct exim_process {
         enum {
             TRANSPORT_UNKNOWN,      /**< its earlier requests went to another service */
             TRANSPORT_CHOOSING,     /**< it has no connection */
-            TRANSPORT_HIDING_ERROR, /**< it has none, and other mail must not find its retry record
-                                     */
+            TRANSPORT_HIDING_ERROR, /**< it has none, and hides its retry record from other mail */
             TRANSPORT_CONNECTING    /**< it may connect, or has done so */
         } step;
         /** Whether it may use its current host. The order matters to transport_is_refused(). */

@@ -2,7 +2,9 @@
 /*
  * Answer the *parent* of a delivery: the process of Exim that routes a message, and then forks a
  * transport for each *batch* of its addresses. Mail that the parent postpones stays in the queue
- * without a retry record, so this is the place to wait and to refuse. It asks at two steps:
+ * without a retry record, so this is the place to wait and to refuse.
+ *
+ * The parent asks at two steps:
  *
  * - Before routing, for each address. Mail whose host is known to be full is *held*: not routed.
  * - After routing, for each batch. It waits for a slot of the first host, and gets a *reservation*,

@@ -101,7 +101,7 @@ static struct volume max_accepted(const struct service *service, const struct bi
         }
     }
 
-    /* Nor is it while the part has a slot. */
+    /* A lease of the part leaves the outcome open, too. */
     for (struct lease *lease = service->leases; lease != NULL; lease = lease->next) {
         if (line_lease_of(lease)->exim.part == bill->part && !lease_is_over(lease)) {
             is_unknown = true;
@@ -192,6 +192,7 @@ bool refund_before_counting_again(struct service *service, const struct client *
                                   uint64_t message_key) {
     struct bill *bill = find_bill(service, &client->request);
     const struct batch *batch = find_batch(bill, client->pid);
+    /* Refund only if the whole batch goes to the next host, and no host can have kept it. */
     if (batch == NULL || bill->is_incomplete || batch->offered < batch->max_recipients) {
         return false;
     }
@@ -215,6 +216,7 @@ bool refund_before_counting_again(struct service *service, const struct client *
 void refunds_finish(struct service *service, struct parent *parent) {
     while (parent->bills != NULL) {
         struct bill *bill = parent->bills;
+        /* Without a batch, no host was tried, so the refund to the sender needs no retry. */
         const uint64_t mail = bill->batches != NULL ? parent->message : REFUND_SENDER_NOW;
         settle(service, bill, mail);
         parent->bills = bill->next;

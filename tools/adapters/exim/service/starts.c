@@ -4,9 +4,8 @@
  * successful delivery starts, so that free slots need not wait for the next queue run.
  *
  * A *candidate* is such a message. Its *class* is the backlog's record of the mail that has the
- * same binding, domain and host. A delivery is answered with the IDs of candidates that wait for
- * one of its own limits, and that would get a slot. Each of these becomes a *start*, with these
- * steps:
+ * same limits. A delivery is answered with the IDs of candidates that wait for one of its own
+ * limits, and that would get a slot. Each of these becomes a *start*, with these steps:
  *
  *     START_NAMED    its ID is in an answer, but no process has asked about it yet
  *     START_ROUTING  its process has asked before routing
@@ -251,6 +250,12 @@ static struct candidate *find_candidate(const struct service *service,
 
 /* ---- room ---- */
 
+/* Return how many messages like this one fit into the unused part of this host's share. */
+static int count_fitting_messages(const struct bound *bound, const struct candidate *candidate) {
+    const int cost = bound_cost_of_message(bound, candidate->recipients);
+    return MAX(bound->share - bound->in_use, 0) / cost;
+}
+
 /* Would this message get its slot, after those that wait and those that are on their way?
  * @param settings  has the wait and the waiters of a queue runner */
 static bool has_room(struct service *service, const struct candidate *candidate,
@@ -284,9 +289,8 @@ static bool has_room(struct service *service, const struct candidate *candidate,
             return false;
         }
 
-        const int cost = bound_cost_of_message(bound, candidate->recipients);
-        const int fitting = MAX(bound->share - bound->in_use, 0) / cost;
         /* A few messages more than fit may wait, so that a slot is handed on at once. */
+        const int fitting = count_fitting_messages(bound, candidate);
         if (bound->waiting + unrouted >= fitting + MIN(settings->waiters, WAITERS_MAX)) {
             return false;
         }
