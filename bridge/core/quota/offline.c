@@ -24,7 +24,7 @@
 #include "base/macros.h"
 #include "bridge/core/internal.h"
 
-/* The numbers of a note are optional counts (see internal.h), and this is the highest one. */
+/* The numbers of a note are optional counts (see state.h), and this is the highest one. */
 enum { MAX_ENCODED_BOUND = CONF_LIMIT_MAX + 1 };
 /* Any higher age of a note counts as this one, about 50 days. */
 #define MAX_NOTE_AGE_MS UINT32_MAX
