@@ -6,7 +6,7 @@
  */
 #include "bridge/daemon/dispatch.h"
 #include "bridge/daemon/base/config_diff.h"
-#include "bridge/daemon/config/propose.h"
+#include "bridge/daemon/config/earlier_proposal.h"
 #include "bridge/daemon/config/push.h"
 #include "bridge/daemon/driver/core_actions.h"
 #include "bridge/daemon/overrides/change_gossip.h"

@@ -8,7 +8,7 @@
  * - member->differs: the core has reported a mismatch, which is logged once, with the difference if
  *   the file arrives in time.
  * - member->comparison: the status output needs the difference.
- * - daemon->files.promised: config/propose.c needs a configuration that a member has promised.
+ * - daemon->files.promised: earlier_proposal.c needs a configuration that a member has promised.
  *
  * In the first two, `until` is the end of the wait for the file, and 0 means that none is awaited.
  * A configuration is *foreign* if the cluster has committed it without this node.
@@ -172,7 +172,7 @@ static void finish_comparison(const struct daemon *daemon, struct member *member
     }
 }
 
-/* Return whether this is the promised configuration that propose.c has requested. */
+/* Return whether this is the promised configuration that earlier_proposal.c has requested. */
 static bool is_requested_promise(const struct files *files, const struct wire_file *file) {
     return files->promised != 0 && file->digest == files->promised && file->text[0] != '\0';
 }

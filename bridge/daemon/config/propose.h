@@ -55,14 +55,8 @@ enum reload_result daemon_propose_config(struct daemon *daemon, struct config_ve
 /** Load the file that a member has sent. After a commit, connect to its members, and load the file
  * that has waited for it. */
 void daemon_configs_reconcile(struct daemon *daemon);
-/** Propose an earlier configuration again if another member has promised it. If no member has, or
- * can have, load the waiting file. */
-void daemon_proposals_tick(struct daemon *daemon);
 /** Check whether the pending configuration fits, and say what it waits for. */
 void daemon_configs_tick(struct daemon *daemon);
 /** List the members that a new node or a pending configuration waits for, each with the reason; ""
  * if none. */
 void daemon_describe_awaited_members(struct daemon *daemon, char *out, size_t size);
-/** Note whether a heartbeat may make this node propose an earlier configuration again. */
-void daemon_check_heartbeat_for_promise(struct daemon *daemon,
-                                        const struct core_heartbeat *heartbeat);
