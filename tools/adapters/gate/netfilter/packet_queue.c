@@ -228,9 +228,10 @@ static void put_rule_setting_conntrack_zone(struct nlmsghdr *rule) {
 
 static const char table[] = "slotshare_queue";
 
-/* The rules of one base chain must be adjacent. The priorities interleave with those in nftables.c:
- * `watch_in` and `watch_out` run just before `inspect_in` and `inspect_out`. A SYN is queued in
- * `hold`, is labelled in `admit` when the gate lets it pass, and then comes to `unseen`. */
+/* The rules of one base chain must be adjacent. The priorities interleave with those in
+ * nft_rules.c: `watch_in` and `watch_out` run just before `inspect_in` and `inspect_out`. A SYN is
+ * queued in `hold`, is labelled in `admit` when the gate lets it pass, and then comes to `unseen`.
+ */
 static const struct rule {
     const char *chain;
     uint32_t hook;
