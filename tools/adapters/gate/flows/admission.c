@@ -4,7 +4,7 @@
  *   2. No slot at all, if the receiver is a container of this host that no limit names.
  *   3. A slot of the library. If none is free, the flow waits in the library's queue.
  * Under a limit for messages, the request also reserves or counts the flow's first message. The
- * flow's `payment` says which (flow.h), and booking.c explains why.
+ * flow's `payment` says which (flow.h), and first_message.c explains why.
  *
  * Each sweep repeats the request of a flow that has neither a slot nor a place in the queue. A
  * flow is refused when --wait is over, or as soon as it cannot get a slot before then. */
@@ -101,7 +101,7 @@ static bool has_connection_rate_limit(const struct limits_view *limits) {
     return false;
 }
 
-/* Try to get a slot without counting the first message yet: see booking.c. Return true if the
+/* Try to get a slot without counting the first message yet: see first_message.c. Return true if the
  * flow was admitted, or must wait for the next sweep. Return false if the caller must go on to
  * ask the library, in the way that `flow->payment` says. */
 static bool acquire_and_reserve_message(struct flow *flow, const struct limits_view *limits) {

@@ -36,7 +36,7 @@
  *
  *   MISSING -> QUEUED -> HELD or BORROWED -> NEEDLESS        any step can be left out
  *
- * Its payment says whether its next message has been counted. booking.c has the reasons:
+ * Its payment says whether its next message has been counted. first_message.c has the reasons:
  *
  *   NONE -> OWED                     it gets a slot at once, and reserves a message
  *   NONE -> AFTER_SLOT -> OWED       the same, after a wait for a slot
@@ -129,11 +129,11 @@ struct flow {
     enum counted counts;
     uint64_t rules;         /**< segment_facts.rules when `counts` was set */
     struct booking booking; /**< the reservation of its first message */
-    uint64_t message_key;   /**< as in struct limits_view; 0: no prepaid messages (booking.c) */
-    int64_t paid_at;   /**< when its first message was counted, if that has not begun; else 0 */
-    int64_t paused_at; /**< since when a message waits for a rate limit; 0: none does */
-    uint32_t turns;    /**< how often the receiver has answered since commands cannot be seen */
-    int reports;       /**< lines of replies that were reported since the program has sent */
+    uint64_t message_key; /**< as in struct limits_view; 0: no prepaid messages (first_message.c) */
+    int64_t paid_at;      /**< when its first message was counted, if that has not begun; else 0 */
+    int64_t paused_at;    /**< since when a message waits for a rate limit; 0: none does */
+    uint32_t turns;       /**< how often the receiver has answered since commands cannot be seen */
+    int reports;          /**< lines of replies that were reported since the program has sent */
 
     /* Eviction */
     int64_t excess_at;    /**< since when its slot is in excess; 0: it is not */
@@ -248,7 +248,7 @@ enum loan borrowing_find_programs_free_slot(const struct flow *flow, uint64_t *c
 /** Call this at each sweep of a flow with a borrowed slot. */
 void borrowing_recheck_borrowed_slot(struct flow *flow, int64_t now);
 
-/* ---- booking.c ---- */
+/* ---- first_message.c ---- */
 
 /** Has another flow left a counted message that this one can use? */
 bool prepaid_message_is_available(const struct flow *flow);
