@@ -4,6 +4,7 @@
 #include <stdlib.h>
 #include <unistd.h>
 
+#include "tools/slotshare/bridge_client.h"
 #include "tools/slotshare/commands.h"
 
 static bool is_nonempty(const char *name) {
@@ -34,4 +35,24 @@ const char *user_name(void) {
         return name;
     }
     return entry != NULL ? entry->pw_name : uid_text;
+}
+
+void report_change_author_to_bridge(const struct bridge_client *client, const char *kind,
+                                    const struct conf_override *override) {
+    char section[CONF_SECTION_TEXT];
+    json_t *target =
+        text_to_json_string(override != NULL ? conf_override_format_target(override, section) : "");
+    json_t *user = text_to_json_string(user_name());
+    json_t *reason = text_to_json_string(client->reason != NULL ? client->reason : "");
+    /* clang-format off */
+    json_t *request = json_pack("{s:s, s:s, s:o, s:o, s:o}",
+                                "command", "sign",
+                                "kind", kind,
+                                "of", target,
+                                "user", user,
+                                "reason", reason);
+    /* clang-format on */
+
+    /* A single host need not have a bridge, so it is no error if none answers. */
+    json_decref(bridge_ask_quietly(client->path, request));
 }

@@ -2,9 +2,6 @@
 /*
  * slotshare changes: show who changed what, as the bridges have recorded it in their audit log.
  * The help text at the end of this file describes the JSON object of a change.
- *
- * This file also has the other direction: a command that changes the segment directly reports
- * its user to the bridge, which would otherwise record the change without one.
  */
 #include <inttypes.h>
 #include <string.h>
@@ -29,26 +26,6 @@ static const struct option_row option_rows[] = {
     {'j', OPTION_FLAG, "json", NULL, AT(json), 0, 0, "print one JSON object"},
     OPTION_ROW_HELP,
 };
-
-void report_change_author_to_bridge(const struct bridge_client *client, const char *kind,
-                                    const struct conf_override *override) {
-    char section[CONF_SECTION_TEXT];
-    json_t *target =
-        text_to_json_string(override != NULL ? conf_override_format_target(override, section) : "");
-    json_t *user = text_to_json_string(user_name());
-    json_t *reason = text_to_json_string(client->reason != NULL ? client->reason : "");
-    /* clang-format off */
-    json_t *request = json_pack("{s:s, s:s, s:o, s:o, s:o}",
-                                "command", "sign",
-                                "kind", kind,
-                                "of", target,
-                                "user", user,
-                                "reason", reason);
-    /* clang-format on */
-
-    /* A single host need not have a bridge, so it is no error if none answers. */
-    json_decref(bridge_ask_quietly(client->path, request));
-}
 
 enum { YESTERDAY = -1, TODAY = 0, TOMORROW = 1 };
 
