@@ -2,7 +2,7 @@
 #pragma once
 /**
  * The private state of the network layer (net.h): the listening side with its connections
- * (publisher.c), and one subscription to each other member (subscriber.c).
+ * (listener.c and publisher.c), and one subscription to each other member (subscriber.c).
  */
 #include <arpa/inet.h>
 #include <stdatomic.h>
@@ -20,6 +20,7 @@ enum {
     /** Accepted connections: more than all members and unauthenticated peers can have. */
     NET_CONNECTIONS_MAX = 1024,
     NET_NAMES_MAX = 1024, /**< of members, and of former ones */
+    LISTEN_BACKLOG = 128, /**< for listen(), and the most that one publisher_serve() accepts */
 };
 
 /** Our subscription to one member. */
@@ -98,6 +99,11 @@ static inline bool net_has_tls(const struct net *net) {
     return net->files.text[TLS_CERTIFICATE] != NULL;
 }
 
+/** Return false if `i` is past the last name in net->known. */
+static inline bool net_has_known_name_at(const struct net *net, size_t i) {
+    return i < NET_NAMES_MAX && net->known[i].name[0] != '\0';
+}
+
 /**
  * Listen. Connections wait until publisher_serve().
  * @param url  tcp://HOST:PORT or tls+tcp://HOST:PORT; port 0: any
@@ -110,6 +116,12 @@ void publisher_close(struct net *net);
 void publisher_rebind_if_moved(struct net *net, uint64_t now_ms);
 /** Accept connections, continue their greetings, and send what waits. */
 void publisher_serve(struct net *net, uint64_t now_ms);
+/** Make net_event_fd() readable at these events of epoll.
+ * @param conn  NULL if the descriptor is no connection */
+bool publisher_watch_fd(const struct net *net, int fd, uint32_t events, struct connection *conn);
+/** Write an address as text. It may be of either family, because sockaddr_in6 is the larger one.
+ * @param out  INET6_ADDRSTRLEN bytes */
+void publisher_format_address(const struct sockaddr_in6 *from, char *out);
 /** Allow connections of a member, also long after its removal, because it must be able to learn
  * that. Without TLS every name is allowed. */
 void publisher_allow_member(struct net *net, const char *name);

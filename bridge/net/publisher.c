@@ -2,7 +2,8 @@
 /*
  * The listening side of the network. It accepts the connections of other members, checks their
  * certificates, and sends each published message to all of them. It speaks nng's publish/subscribe
- * protocol, so a peer must first send that protocol's header, the *greeting*.
+ * protocol, so a peer must first send that protocol's header, the *greeting*. The socket that
+ * listens is in listener.c.
  *
  * A connection is *pending* during its TLS handshake and its greeting. After them it is *admitted*,
  * and receives messages; what it does not take at once is sent later, by publisher_serve(). A node
@@ -22,19 +23,13 @@
 
 #include <errno.h>
 #include <limits.h>
-#include <netdb.h>
 #include <netinet/in.h>
-#include <netinet/tcp.h>
 #include <stdbool.h>
 #include <stdio.h>
 #include <string.h>
 #include <sys/epoll.h>
 #include <sys/socket.h>
 #include <unistd.h>
-
-#include "base/macros.h"
-#include "conf/cluster/member_url.h"
-#include "shm/util/text.h"
 
 enum {
     PENDING_MS = 20000,         /* from the connection to the end of its greeting */
@@ -44,18 +39,6 @@ enum {
     PLAIN_CONNECTIONS_MAX = MEMBER_CONNECTIONS_MAX * CONF_MEMBERS_MAX,
     END_EVENTS = EPOLLRDHUP | EPOLLHUP | EPOLLERR, /* the events at the end of a connection */
 };
-
-enum { LISTEN_BACKLOG = 128 }; /* for listen(), and the most that one publisher_serve() accepts */
-
-enum {
-    UNACKNOWLEDGED_MS = 30000,   /* a connection ends if sent data gets no ACK for so long */
-    ADDRESS_CHECK_MS = 5000,     /* between two checks of the address of this node */
-    ADDRESS_WARNING_MS = 300000, /* between two warnings that the listener cannot move */
-};
-
-/* Two connections of one member must both live for so long to count as two machines. The connection
- * of a probe ends earlier. */
-enum { DUPLICATE_MS = 5000 };
 
 int net_publish(struct net *net, const uint8_t *bytes, size_t size) {
     /* Each message is preceded by its length, in big-endian order. */
@@ -189,11 +172,6 @@ static void admit_connection(struct net *net, struct connection *conn, uint64_t 
     serve_admitted_connection(conn); /* there may be no other event */
 }
 
-/* Return false if `i` is past the last name in net->known. */
-static bool net_has_known_name_at(const struct net *net, size_t i) {
-    return i < NET_NAMES_MAX && net->known[i].name[0] != '\0';
-}
-
 /* Set conn->member to the first member, or former member, that the certificate names. */
 static void find_member_named_in_certificate(const struct net *net, struct connection *conn,
                                              const mbedtls_x509_crt *certificate) {
@@ -265,17 +243,13 @@ static void serve_pending_connection(struct net *net, struct connection *conn, u
 
 /* ---- accepting connections ---- */
 
-/* Make net_event_fd() readable at these events.
- * @param conn  NULL if the descriptor is no connection */
-static bool publisher_watch_fd(const struct net *net, int fd, uint32_t events,
-                               struct connection *conn) {
+bool publisher_watch_fd(const struct net *net, int fd, uint32_t events, struct connection *conn) {
     struct epoll_event event = {.events = events, .data.ptr = conn};
 
     return epoll_ctl(net->epoll, EPOLL_CTL_ADD, fd, &event) == 0;
 }
 
-/* Write an address as text. It may be of either family, because sockaddr_in6 is the larger one. */
-static void publisher_format_address(const struct sockaddr_in6 *from, char *out) {
+void publisher_format_address(const struct sockaddr_in6 *from, char *out) {
     enum { MAPPED_IPV4_OFFSET = 12 }; /* in ::ffff:a.b.c.d */
     const struct sockaddr_in *ipv4 = (const void *)from;
 
@@ -376,297 +350,6 @@ void publisher_serve(struct net *net, uint64_t now_ms) {
             break;
         }
     }
-}
-
-/* ---- opening and closing ---- */
-
-/* Limit packets in both directions to 1280 bytes, which is this much data and the headers of IPv6
- * and TCP. Every IPv6 path carries that size, and almost every tunnel. Longer packets may be lost
- * where a filter drops the ICMP messages that report their size. Then small messages arrive and
- * large ones never do. */
-enum { TCP_SEGMENT_MAX = 1220 };
-
-static bool set_socket_option(int fd, int level, int name, int value) {
-    return setsockopt(fd, level, name, &value, sizeof value) == 0;
-}
-
-/* Set the options of the listener, which accepted connections inherit. */
-static bool set_listener_options(int fd) {
-    return set_socket_option(fd, SOL_SOCKET, SO_REUSEADDR, 1) &&
-           set_socket_option(fd, SOL_SOCKET, SO_KEEPALIVE, 1) &&
-           set_socket_option(fd, IPPROTO_TCP, TCP_NODELAY, 1) &&
-           set_socket_option(fd, IPPROTO_TCP, TCP_USER_TIMEOUT, UNACKNOWLEDGED_MS) &&
-           set_socket_option(fd, IPPROTO_TCP, TCP_MAXSEG, TCP_SEGMENT_MAX);
-}
-
-/* Make a socket listen, and get the address that it is bound to. @return false: errno says why */
-static bool start_listening(const struct net *net, int fd, const struct addrinfo *address,
-                            struct sockaddr_in6 *bound, socklen_t *size) {
-    if (!set_listener_options(fd)) {
-        return false;
-    }
-    if (bind(fd, address->ai_addr, address->ai_addrlen) != 0 || listen(fd, LISTEN_BACKLOG) != 0) {
-        return false;
-    }
-    if (getsockname(fd, (struct sockaddr *)bound, size) != 0) {
-        return false;
-    }
-    return publisher_watch_fd(net, fd, EPOLLIN | EPOLLET, /* conn = */ NULL);
-}
-
-/* Replace the listener. @return 0; -1: errno says why, and the old one stays */
-static int listen_on_address(struct net *net, const struct addrinfo *address) {
-    struct sockaddr_in6 bound = {0};
-    socklen_t size = sizeof bound;
-
-    const int fd =
-        socket(address->ai_family, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, IPPROTO_TCP);
-    if (address->ai_family == AF_INET6) { /* "::" includes IPv4, whatever the system's default is */
-        (void)set_socket_option(fd, IPPROTO_IPV6, IPV6_V6ONLY, 0);
-    }
-    if (fd < 0 || !start_listening(net, fd, address, &bound, &size)) {
-        const int saved_errno = errno;
-        close(fd);
-        errno = saved_errno;
-        return -1;
-    }
-
-    close(net->listener);
-    net->listener = fd;
-    net->port = ntohs(bound.sin6_port); /* IPv4 has it at the same place */
-    publisher_format_address(&bound, net->address);
-    return 0;
-}
-
-/* Return true if this errno of listen_on_address() may go away by itself. */
-static bool listen_error_is_temporary(int code) {
-    return code == EADDRNOTAVAIL || code == EADDRINUSE;
-}
-
-#define UNKNOWN_HOST_ADVICE                                                                        \
-    "the host is unknown, or not an address of this machine; check the URL, or "                   \
-    "set listen = URL in [node]. If this host has moved, or is a clone, which "                    \
-    "can EXCEED limits, run 'slotshare join' here with a new token"
-
-/* Return the advice for an errno of listen_on_address(). */
-static const char *explain_listen_error(int code) {
-    if (code == EADDRNOTAVAIL) {
-        return UNKNOWN_HOST_ADVICE;
-    }
-    if (code == EADDRINUSE) {
-        return "the port is in use by another bridge or another program ('ss -ltnp' shows "
-               "which); stop it, or choose another port";
-    }
-    if (code == EACCES || code == EPERM) {
-        return "not permitted: ports below 1024 need CAP_NET_BIND_SERVICE";
-    }
-    return strerror(code);
-}
-
-/* Listen on the first address of a URL. @return as publisher_open() */
-static int listen_on_url(struct net *net, const char *url, char *error, size_t error_size) {
-    char host[CONF_URL_MAX + 1];
-    const char *port;
-    const struct addrinfo hints = {.ai_family = AF_UNSPEC,
-                                   .ai_socktype = SOCK_STREAM,
-                                   .ai_flags = AI_PASSIVE | AI_NUMERICSERV};
-    struct addrinfo *address = NULL;
-
-    address_split_host_and_port(url, host, sizeof host, &port);
-    if (getaddrinfo(host, port, &hints, &address) != 0) {
-        (void)snprintf(error, error_size, "cannot listen on %s: %s", url, UNKNOWN_HOST_ADVICE);
-        return NET_LATER;
-    }
-
-    const int result = listen_on_address(net, address);
-    const int code = errno;
-    freeaddrinfo(address);
-    if (result == 0) {
-        return 0;
-    }
-
-    (void)snprintf(error, error_size, "cannot listen on %s: %s", url, explain_listen_error(code));
-    return listen_error_is_temporary(code) ? NET_LATER : -1;
-}
-
-int publisher_open(struct net *net, const char *url, char *error, size_t error_size) {
-    net->greeting = message_new(connection_publisher, /* body = */ NULL, /* size = */ 0);
-    net->epoll = epoll_create1(EPOLL_CLOEXEC);
-
-    const int result = listen_on_url(net, url, error, error_size);
-    if (result != 0) {
-        return result;
-    }
-
-    if (net->greeting == NULL ||
-        !publisher_watch_fd(net, net->event_fd, EPOLLIN, /* conn = */ NULL)) {
-        return text_format_error(error, error_size, "cannot listen on %s: %s", url,
-                                 strerror(errno));
-    }
-    return 0;
-}
-
-void publisher_close(struct net *net) {
-    while (net->connections > 0) {
-        net->connections--;
-        connection_close(net->connection[net->connections]);
-    }
-
-    net_probe_free(net->listen_url.probe);
-    tls_context_close(net->tls);
-    close(net->listener);
-    close(net->epoll);
-    message_unref(net->greeting);
-}
-
-/* ---- another address ---- */
-
-static bool is_loopback(const char *address) {
-    return address_kind_of_host(address) == ADDRESS_LOOPBACK;
-}
-
-/* Listen on one of these addresses, unless the listener serves one already.
- * @return false if none of them can be used */
-static bool rebind_listener(struct net *net, const struct addrinfo *list) {
-    const bool listens_everywhere =
-        strcmp(net->address, "::") == 0 || strcmp(net->address, "0.0.0.0") == 0;
-    char address[INET6_ADDRSTRLEN];
-
-    /* Does the listener serve one of them? */
-    for (const struct addrinfo *item = list; item != NULL; item = item->ai_next) {
-        /* IPv6 has the port at the same place as IPv4. */
-        const struct sockaddr_in *socket_address = (const void *)item->ai_addr;
-        publisher_format_address((const void *)item->ai_addr, address);
-        if (ntohs(socket_address->sin_port) != net->port) {
-            continue;
-        }
-        if (listens_everywhere || strcmp(address, net->address) == 0) {
-            return true;
-        }
-    }
-
-    /* If not, move it to the first one that can be used. */
-    for (const struct addrinfo *item = list; item != NULL; item = item->ai_next) {
-        publisher_format_address((const void *)item->ai_addr, address);
-        /* Do not follow a name to loopback, where no member can reach this node. */
-        if (is_loopback(address) && !is_loopback(net->address)) {
-            continue;
-        }
-        if (listen_on_address(net, item) == 0) {
-            log_event(net->log, LOG_LEVEL_NOTICE, "address_changed", "address", net->address,
-                      "port", log_format_uint(net->port).text, NULL);
-            return true;
-        }
-    }
-    return false;
-}
-
-void publisher_rebind_if_moved(struct net *net, uint64_t now_ms) {
-    struct net_listen_url *listening = &net->listen_url;
-    const struct net_probe_result *lookup = net_probe_get_result(listening->probe);
-
-    if (lookup != NULL) {
-        const bool listens_there = rebind_listener(net, lookup->addresses);
-        if (listens_there) {
-            listening->changed = false;
-        } else if (lookup->addresses != NULL &&
-                   log_rate_limit_allows_event(&listening->rate, now_ms, ADDRESS_WARNING_MS)) {
-            log_event(net->log, LOG_LEVEL_WARNING, "address_not_changed", "url", listening->url,
-                      "address", net->address, "reason",
-                      "the URL has no address of this host now, or its port is in use", NULL);
-        }
-        net_probe_free(listening->probe);
-        listening->probe = NULL;
-    }
-
-    if (listening->probe == NULL && now_ms >= listening->next_ms) {
-        listening->next_ms = now_ms + ADDRESS_CHECK_MS;
-        const bool may_have_moved =
-            listening->changed || address_kind(listening->url) == ADDRESS_NAME;
-        listening->probe = may_have_moved ? net_probe_start_dns_lookup(listening->url) : NULL;
-    }
-}
-
-/* ---- two machines with one identity ---- */
-
-/* Return whether the other side has acknowledged data after this time. The connection from a
- * member's former address stays open for a while, but acknowledges nothing. */
-static bool peer_acked_data_since(const struct connection *conn, uint64_t time_ms,
-                                  uint64_t now_ms) {
-    struct tcp_info info;
-    socklen_t size = sizeof info;
-
-    if (getsockopt(conn->socket.fd, IPPROTO_TCP, TCP_INFO, &info, &size) != 0) {
-        return false;
-    }
-    return now_ms > time_ms + info.tcpi_last_ack_recv; /* that is the age of the last ACK, in ms */
-}
-
-static bool get_local_address(int fd, struct sockaddr_in6 *out, socklen_t *size) {
-    return getsockname(fd, (struct sockaddr *)out, size) == 0;
-}
-
-/* Return true if both connections were made to the same address of this node. If the URL of this
- * node has changed, a single machine can be connected to both the old address and the new one. */
-static bool have_same_local_address(const struct connection *a, const struct connection *b) {
-    struct sockaddr_in6 local[2] = {0};
-
-    if (!get_local_address(a->socket.fd, &local[0], &(socklen_t){sizeof *local}) ||
-        !get_local_address(b->socket.fd, &local[1], &(socklen_t){sizeof *local})) {
-        return false;
-    }
-    return memcmp(&local[0], &local[1], sizeof *local) == 0;
-}
-
-/* Return true if the connection's certificate is valid for only one node. One with several names,
- * or with a pattern, may rightly be used by several machines. */
-static bool certificate_names_one_node(const struct net *net, const struct connection *conn) {
-    const mbedtls_x509_crt *certificate = mbedtls_ssl_get_peer_cert(&conn->session);
-    size_t nodes = tls_certificate_matches_name(certificate, net->conf->node) ? 1 : 0;
-
-    for (size_t i = 0; net_has_known_name_at(net, i); i++) {
-        if (tls_certificate_matches_name(certificate, net->known[i].name)) {
-            nodes++;
-        }
-    }
-    return nodes == 1 && strchr(conn->certified_name, '*') == NULL;
-}
-
-/* Return true if `b` comes from another machine than `a`, which is admitted, but with the identity
- * of the same member. */
-static bool are_from_two_machines(const struct net *net, const struct connection *a,
-                                  const struct connection *b, uint64_t now_ms) {
-    const uint64_t both_alive_at = MAX(a->since_ms, b->since_ms) + DUPLICATE_MS;
-
-    if (!b->admitted || a->member != b->member || strcmp(a->address, b->address) == 0) {
-        return false;
-    }
-    if (!peer_acked_data_since(a, both_alive_at, now_ms) ||
-        !peer_acked_data_since(b, both_alive_at, now_ms)) {
-        return false;
-    }
-    return have_same_local_address(a, b) && certificate_names_one_node(net, a);
-}
-
-static bool is_admitted_member(const struct connection *conn) {
-    return conn->admitted && conn->member != CONNECTION_NO_MEMBER;
-}
-
-bool net_find_duplicate_member(const struct net *net, uint64_t now_ms,
-                               struct net_duplicate_member *out) {
-    for (size_t i = 0; i < net->connections; i++) {
-        const struct connection *a = net->connection[i];
-
-        for (size_t j = 0; j < i && is_admitted_member(a); j++) {
-            const struct connection *b = net->connection[j];
-            if (are_from_two_machines(net, a, b, now_ms)) {
-                *out = (struct net_duplicate_member){.name = net->known[a->member].name,
-                                                     .address = {b->address, a->address}};
-                return true;
-            }
-        }
-    }
-    return false;
 }
 
 /* ---- members ---- */
