@@ -47,7 +47,7 @@ enum {
 
 /* ---- entries ---- */
 
-static void set_author_and_reason(json_t *entry, const struct conf_note *note) {
+static void daemon_audit_set_author(json_t *entry, const struct conf_note *note) {
     if (note != NULL) {
         (void)json_object_update_new(entry, override_user_and_reason_json(note));
     }
@@ -118,7 +118,7 @@ json_t *daemon_audit_override_entry(const struct daemon *daemon,
     format_counter_name(override, counter);
     set_field(entry, "counter", text_json_if_nonempty(counter));
     set_field(entry, "at_ms", json_integer(version_to_ms(version)));
-    set_author_and_reason(entry, &override->note);
+    daemon_audit_set_author(entry, &override->note);
     if (!override->over) {
         set_field(entry, "to", json_integer(override->limit));
         set_field(entry, "until", json_integer((json_int_t) override->until));
@@ -135,7 +135,7 @@ json_t *daemon_audit_node_entry(const struct daemon *daemon, const struct conf_n
     json_t *entry = make_audit_entry(kind, node->name, author, version);
 
     set_field(entry, "at_ms", json_integer(version_to_ms(version)));
-    set_author_and_reason(entry, &node->note);
+    daemon_audit_set_author(entry, &node->note);
     return entry;
 }
 
@@ -157,8 +157,8 @@ static void send_audit_log(struct daemon *daemon) {
  * daemon_store_state(), because a failure here must not stop commits.
  * @param text  NULL: out of memory
  * @return true: it is on the disk */
-static bool store_audit_file(struct daemon *daemon, enum state_file file, const char *text,
-                             size_t size) {
+static bool daemon_audit_store_file(struct daemon *daemon, enum state_file file, const char *text,
+                                    size_t size) {
     char error[1024] = "out of memory";
     const bool stored = text != NULL && state_store(daemon->state, file, HEAD_UNUSED, HEAD_UNUSED,
                                                     text, size, error, sizeof error) == 0;
@@ -212,8 +212,8 @@ static void append_audit_entry(struct daemon *daemon, json_t *entry) {
 /* Add an entry for a change that has no stamp, so that the time must make its id unique. The audit
  * log must be loaded.
  * @param fields  the other fields of the entry. This releases the reference to them */
-static void append_unstamped_entry(struct daemon *daemon, const char *kind, const char *of,
-                                   json_t *fields) {
+static void daemon_audit_append_unstamped_entry(struct daemon *daemon, const char *kind,
+                                                const char *of, json_t *fields) {
     const uint64_t now = (uint64_t)next_entry_timestamp_ms(&daemon->auditor->audit_log);
     json_t *entry = make_audit_entry(kind, of, daemon->conf->node, now);
 
@@ -315,8 +315,8 @@ void daemon_audit_stated_usage(struct daemon *daemon, const struct ruleset_match
     json_t *fields = json_pack("{s:o, s:o, s:I}", "counter", text_to_json_string(quota->counter),
                                "what", json_sprintf("%s stated as %d used", quota->counter, used),
                                "until", (json_int_t)time(NULL) + quota->seconds);
-    set_author_and_reason(fields, note);
-    append_unstamped_entry(daemon, "quota", quota->counter, fields);
+    daemon_audit_set_author(fields, note);
+    daemon_audit_append_unstamped_entry(daemon, "quota", quota->counter, fields);
 }
 
 /* ---- paces and throttles ---- */
@@ -330,7 +330,7 @@ void daemon_audit_pace(struct daemon *daemon, const struct slotshare_pace_stat *
     json_t *fields = json_pack("{s:s, s:o, s:s}", "counter", pace->counter, "what",
                                json_sprintf("%s slows the mail that was refused", pace->counter),
                                "reply", pace->reply);
-    append_unstamped_entry(daemon, "reply", pace->name, fields);
+    daemon_audit_append_unstamped_entry(daemon, "reply", pace->name, fields);
 }
 
 void daemon_audit_throttle(struct daemon *daemon, const struct conf_override *throttle) {
@@ -423,7 +423,8 @@ static bool audit_limit_if_changed(struct daemon *daemon, struct file_edit *edit
     if (conf_is_per_node(limit->option)) { /* it takes effect without a commit */
         (void)json_object_del(fields, "epoch");
     }
-    append_unstamped_entry(daemon, "file", conf_format_section_and_option(limit, of), fields);
+    daemon_audit_append_unstamped_entry(daemon, "file", conf_format_section_and_option(limit, of),
+                                        fields);
     return true;
 }
 
@@ -496,7 +497,7 @@ static void audit_config_difference(struct daemon *daemon, json_t *fields, struc
     audit_changed_limits(daemon, &edit, old, new);
     if (conf_describe_differences(old, new, other_differences, sizeof other_differences) > 0) {
         set_field(fields, "what", text_to_json_string(other_differences));
-        append_unstamped_entry(daemon, "file", "", json_incref(fields));
+        daemon_audit_append_unstamped_entry(daemon, "file", "", json_incref(fields));
     }
 }
 
@@ -521,7 +522,7 @@ static void audit_and_store_config_file(struct daemon *daemon, const struct conf
         audit_config_difference(daemon, fields, old.conf, new.conf);
     }
     if (!has_saved || !is_same) {
-        (void)store_audit_file(daemon, STATE_AUDITED_FILE, file->text, file->file_size);
+        (void)daemon_audit_store_file(daemon, STATE_AUDITED_FILE, file->text, file->file_size);
     }
 
     config_version_free(&old);
@@ -539,7 +540,7 @@ void daemon_audit_config_file_changes(struct daemon *daemon, const struct conf_n
     }
 
     json_t *fields = json_pack("{s:o*}", "how", text_json_if_nonempty(how));
-    set_author_and_reason(fields, note);
+    daemon_audit_set_author(fields, note);
 
     if (configs->queued.conf != NULL) { /* it follows the commit of the pending one */
         set_field(fields, "epoch", json_integer((json_int_t)configs->epoch + 2));
@@ -562,7 +563,7 @@ void daemon_audit_note_pushed_config(struct daemon *daemon) {
     const struct config_version *file = daemon_last_loaded_config(daemon);
 
     if (daemon->auditor != NULL) {
-        (void)store_audit_file(daemon, STATE_AUDITED_FILE, file->text, file->file_size);
+        (void)daemon_audit_store_file(daemon, STATE_AUDITED_FILE, file->text, file->file_size);
     }
 }
 
@@ -647,8 +648,8 @@ static void audit_override_cleared(struct daemon *daemon, const struct conf_over
     json_t *fields = json_pack("{s:i, s:o*}", "from", (int)old->limit, "counter",
                                text_json_if_nonempty(counter));
     const char *target = conf_override_format_target(old, of);
-    set_author_and_reason(fields, note_for_change(attribution, "clear", target));
-    append_unstamped_entry(daemon, "clear", of, fields);
+    daemon_audit_set_author(fields, note_for_change(attribution, "clear", target));
+    daemon_audit_append_unstamped_entry(daemon, "clear", of, fields);
 }
 
 /* Return whether the newest entry about this host's drain says that it is drained. */
@@ -674,8 +675,9 @@ static void audit_drain_if_changed(struct daemon *daemon, const struct auditor *
     json_t *fields = json_object();
     const struct conf_note *note =
         drained ? &changes->node[0].note : note_for_change(attribution, "resume", "");
-    set_author_and_reason(fields, note);
-    append_unstamped_entry(daemon, drained ? "drain" : "resume", daemon->conf->node, fields);
+    daemon_audit_set_author(fields, note);
+    daemon_audit_append_unstamped_entry(daemon, drained ? "drain" : "resume", daemon->conf->node,
+                                        fields);
 }
 
 /* Record what has changed in the segment since it was last polled. */
@@ -774,7 +776,7 @@ static void load_audit_log(struct daemon *daemon) {
 static void store_audit_log(struct daemon *daemon, struct auditor *auditor) {
     char *text = audit_log_serialize(&auditor->audit_log);
     const size_t size = text != NULL ? strlen(text) : 0;
-    const bool stored = store_audit_file(daemon, STATE_AUDIT_LOG, text, size);
+    const bool stored = daemon_audit_store_file(daemon, STATE_AUDIT_LOG, text, size);
 
     auditor->audit_log.unstored = !stored && daemon->leave_until == 0;
     auditor->store_next = daemon->now + STORE_MS;

@@ -238,8 +238,8 @@ struct conf_stamp daemon_new_change_version_stamp(const struct daemon *daemon) {
 /* Merge, propose and audit changes that are made on this node, and have them sent to the members.
  * @param outcome  as of daemon_reload(); RELOAD_REFUSED: nothing has changed
  * @return daemon_committed_limit() of the first override before the change, or LIMIT_UNKNOWN */
-static int32_t apply_local_changes(struct daemon *daemon, const struct conf_changes *made,
-                                   const char *why, struct reload_outcome *outcome) {
+static int32_t daemon_apply_local_changes(struct daemon *daemon, const struct conf_changes *made,
+                                          const char *why, struct reload_outcome *outcome) {
     struct changes *changes = &daemon->changes;
     struct conf_changes before;
     int32_t former_limit = LIMIT_UNKNOWN;
@@ -277,7 +277,7 @@ bool daemon_apply_and_gossip_changes(struct daemon *daemon, const struct conf_ch
                                      const char *why) {
     struct reload_outcome outcome;
 
-    (void)apply_local_changes(daemon, made, why, &outcome);
+    (void)daemon_apply_local_changes(daemon, made, why, &outcome);
     conf_errors_free(&outcome.errors);
     return outcome.result != RELOAD_REFUSED;
 }
@@ -286,8 +286,9 @@ bool daemon_apply_and_gossip_changes(struct daemon *daemon, const struct conf_ch
 
 /* Return whether a node is left that takes slots.
  * @param except  a node that is to be drained; "": none */
-static bool another_sending_node_remains(const struct conf *conf,
-                                         const struct conf_changes *changes, const char *except) {
+static bool daemon_another_sending_node_remains(const struct conf *conf,
+                                                const struct conf_changes *changes,
+                                                const char *except) {
     for (uint32_t i = 0; i < conf->members; i++) {
         const struct conf_member *member = &conf->member[i];
         if (!member->witness && !conf_node_is_drained(changes, member->name) &&
@@ -305,7 +306,7 @@ static void undrain_last_node(struct daemon *daemon) {
     struct conf_changes *current = &daemon->changes.now;
     struct conf_node *latest = NULL;
 
-    if (conf == NULL || another_sending_node_remains(conf, current, /* except = */ "")) {
+    if (conf == NULL || daemon_another_sending_node_remains(conf, current, /* except = */ "")) {
         return;
     }
 
@@ -503,7 +504,7 @@ static const char *validate_drain_request(const struct daemon *daemon,
     if (member->witness) {
         return "a witness holds no slots";
     }
-    if (!another_sending_node_remains(conf, &daemon->changes.now, requested->name)) {
+    if (!daemon_another_sending_node_remains(conf, &daemon->changes.now, requested->name)) {
         return "it is the last host that takes slots, so no mail would be sent. Stop its workers "
                "instead";
     }
@@ -663,7 +664,7 @@ bool daemon_apply_operator_changes(struct daemon *daemon, const json_t *request,
     const bool accepted =
         can_commit && check_and_fill_in_requested_changes(daemon, &requested, reply);
     if (accepted) {
-        const int32_t former_limit = apply_local_changes(
+        const int32_t former_limit = daemon_apply_local_changes(
             daemon, &requested, "requested by an operator on this host", outcome);
         const bool shows_former_limit = !clears && former_limit != LIMIT_UNKNOWN;
         set_field(reply, "from", shows_former_limit ? json_integer(former_limit) : NULL);
