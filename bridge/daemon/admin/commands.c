@@ -24,7 +24,7 @@
 #include "bridge/daemon/config/push.h"
 #include "bridge/daemon/driver/core_actions.h"
 #include "bridge/daemon/driver/override_list.h"
-#include "bridge/daemon/overrides/change_gossip.h"
+#include "bridge/daemon/overrides/operator_requests.h"
 #include "bridge/daemon/status/publish.h"
 #include "shm/monitor/bridge_reply.h"
 

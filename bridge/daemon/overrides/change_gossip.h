@@ -20,8 +20,12 @@ enum { CHANGES_REMEMBER_MS = 3600000 };
  * @return false: refused; nothing has changed */
 bool daemon_apply_and_gossip_changes(struct daemon *daemon, const struct conf_changes *made,
                                      const char *why);
-/** Make the changes that an operator requests: "changes", as conf_changes_serialize() writes them,
- * with the time that is left. With "all", clear all overrides instead of the only one.
- * @return false: refused; true: *outcome is as of daemon_reload() */
-bool daemon_apply_operator_changes(struct daemon *daemon, const json_t *request, json_t *reply,
-                                   struct reload_outcome *outcome);
+/** Merge, propose and audit changes that are made on this node, and have them sent to the members.
+ * @param outcome  as of daemon_reload(); RELOAD_REFUSED: nothing has changed
+ * @return daemon_committed_limit() of the first override before the change, or LIMIT_UNKNOWN */
+int32_t daemon_apply_local_changes(struct daemon *daemon, const struct conf_changes *made,
+                                   const char *why, struct reload_outcome *outcome);
+/** Return whether a node is left that takes slots.
+ * @param except  a node that is to be drained; "": none */
+bool daemon_another_sending_node_remains(const struct conf *conf,
+                                         const struct conf_changes *changes, const char *except);
