@@ -8,12 +8,12 @@
  *   1. explain_limit() fills in a struct slotshare_limit for each limit, and collects the further
  *      facts that its reason needs in a struct decision_facts.
  *   2. add_limit_to_explanation() keeps the *decisive* limit, which best explains the answer.
- *   3. finish_explanation() puts the reason for the decision of that limit into words.
+ *   3. finish_explanation() puts the reason for the decision of that limit into words
+ *      (explain_reason.h).
  *
  * Nothing is acquired, so a read-only handle is enough, and the answer can be out of date at
  * once. The segment may be damaged, so each index that is read from it is checked.
  */
-#include <inttypes.h>
 #include <stdio.h>
 #include <string.h>
 #include <time.h>
@@ -27,6 +27,7 @@
 #include "shm/api/handle.h"
 #include "shm/api/readonly_view.h"
 #include "shm/api/views/explain_pace.h"
+#include "shm/api/views/explain_reason.h"
 #include "shm/limits/caps.h"
 #include "shm/segment/liveness.h"
 #include "shm/table/capacity.h"
@@ -91,16 +92,6 @@ static const char *find_full_table(const struct segment *segment, bool has_count
 }
 
 /* ---- one limit ---- */
-
-/* The facts from which the reason for a limit's decision is written. */
-struct decision_facts {
-    bool has_room;           /* its cap leaves a free slot, whether it is enforced or not */
-    bool of_node;            /* the limit applies to this node alone */
-    const char *full_table;  /* from find_full_table() */
-    uint32_t events;         /* what the message needs of a rate limit */
-    bool too_small;          /* the limit never admits so many */
-    char closed[HOURS_TEXT]; /* until when its hours close it; "": they do not */
-};
 
 /* A connection or a counter that is being explained. */
 struct question {
@@ -240,139 +231,12 @@ static int explain_limit(struct question *question, const struct ruleset_match *
     return SLOTSHARE_OK;
 }
 
-/* ---- the reason, in words ---- */
+/* ---- whole explanations ---- */
 
 /* Return whether a counter counts one MX host, and not several. */
 static bool counter_is_for_one_mx_host(const struct ruleset_match *match) {
     return (match->parts & CONF_PART_HOST) && strstr(match->counter, "host:*.") == NULL;
 }
-
-/* Explain why a rate limit admits or refuses a connection. */
-static void describe_rate_limit(const struct segment *segment, const struct slotshare_limit *limit,
-                                const struct decision_facts *facts, char *text, size_t size) {
-    const int events = (int)facts->events;
-    const bool has_room = facts->has_room;
-    char subject[48];      /* such as "one more" */
-    char outlook[96] = ""; /* such as ": one more can begin in 3 s"; "": no time is known */
-
-    const char *one_event = has_room ? "one more" : "the next";
-    (void)snprintf(subject, sizeof subject, events > 1 ? "a message with %d recipients" : one_event,
-                   events);
-    if (has_room) {
-        (void)snprintf(outlook, sizeof outlook, ": %s can begin", subject);
-    } else if (limit->retry_ms != UINT64_MAX) {
-        (void)snprintf(outlook, sizeof outlook, ": %s can begin in %" PRIu64 " s", subject,
-                       (limit->retry_ms + 999) / 1000);
-    }
-
-    if (facts->too_small) {
-        (void)snprintf(text, size,
-                       "the message has %d recipients, but the limit allows only %d within %u s: "
-                       "send it to fewer at a time (Postfix: default_destination_recipient_limit = "
-                       "%d; Exim: SLOTSHARE_MAX_RCPT = %d; Haraka: always_split)",
-                       events, limit->limit, limit->seconds, limit->limit, limit->limit);
-    } else if (events > 1 && events > limit->share && limit->retry_ms == UINT64_MAX) {
-        (void)snprintf(text, size,
-                       "%s needs more than this host's share of %d (%d of %d used in the "
-                       "cluster within %u s)",
-                       subject, limit->share, limit->cluster_in_use, limit->limit, limit->seconds);
-    } else if (has_room || (limit->in_use > 0 && limit->in_use + events > limit->share)) {
-        (void)snprintf(text, size, "%d of %d used on this host within %u s%s", limit->in_use,
-                       limit->share, limit->seconds, outlook);
-    } else if (limit->retry_ms == RATE_STORING_MS) {
-        (void)snprintf(
-            text, size,
-            "slotshare-bridge has not yet stored a checkpoint that allows more (%d of %d "
-            "used on this host within %u s)%s",
-            limit->in_use, limit->share, limit->seconds,
-            readonly_bridge_is_running(segment) ? "" : ": start slotshare-bridge if it has ended");
-    } else if (*outlook != '\0') {
-        (void)snprintf(text, size, "this host does not know what it sent before its last start%s",
-                       outlook);
-    } else if (limit->in_use < limit->share) {
-        (void)snprintf(text, size,
-                       "since its last start, this host does not know what others have used of its "
-                       "part: it requests a share");
-    } else {
-        (void)snprintf(text, size,
-                       "this host's share of the limit of %d is 0 now (%d used in the cluster "
-                       "within %u s); it has requested more",
-                       limit->limit, limit->cluster_in_use, limit->seconds);
-    }
-}
-
-/* Explain why a limit on open connections that the cluster shares has no slot for this host. */
-static void describe_used_share(const struct slotshare_limit *limit,
-                                const struct slotshare_explanation *why, char *text, size_t size) {
-    if (!why->session && limit->share < limit->reserve) {
-        (void)snprintf(text, size,
-                       "this host has no session with the cluster: others may still have %d slots "
-                       "of its reserve of %d, and %d are in use",
-                       limit->reserve - limit->share, limit->reserve, limit->in_use);
-    } else if (!why->session) {
-        (void)snprintf(text, size,
-                       "this host has no session with the cluster, so only its reserve of %d "
-                       "applies, and %d are in use",
-                       limit->reserve, limit->in_use);
-    } else if (limit->share == 0) {
-        (void)snprintf(text, size,
-                       "this host's share of the limit of %d is 0 now (%d in use in the cluster); "
-                       "it has requested more",
-                       limit->limit, limit->cluster_in_use);
-    } else {
-        (void)snprintf(text, size,
-                       "this host's share of %d is in use (%d of %d in use in the cluster)",
-                       limit->share, limit->cluster_in_use, limit->limit);
-    }
-}
-
-/* Explain why this limit admits or refuses a connection. */
-static void explain_format_reason(const struct segment *segment,
-                                  const struct slotshare_limit *limit,
-                                  const struct decision_facts *facts,
-                                  struct slotshare_explanation *out) {
-    const bool is_shared = out->clustered && !facts->of_node;
-    const bool has_room = facts->has_room;
-    char *text = out->reason;
-    size_t size = sizeof out->reason;
-
-    if (limit->observed && !has_room) {
-        int used = snprintf(text, size, "only observed (enforce = no), so nothing is refused: ");
-        text += used;
-        size -= (size_t)used;
-    }
-
-    if (!limit->would_admit && caps_node_is_drained(segment)) {
-        (void)snprintf(text, size,
-                       "this host is drained: it gets no new slots until 'slotshare resume'; %d "
-                       "in use here",
-                       limit->in_use);
-    } else if (limit->limit == SLOTSHARE_UNLIMITED) {
-        (void)snprintf(text, size, "%s, so nothing is refused; %d in use on this host",
-                       limit->scope == SLOTSHARE_SCOPE_NONE ? "no section sets a limit"
-                                                            : "the limit is -1 (unlimited)",
-                       limit->in_use);
-    } else if (facts->closed[0] != '\0') {
-        (void)snprintf(text, size, "outside its hours: %s", facts->closed);
-    } else if (limit->limit == 0) {
-        (void)snprintf(text, size, "the limit is 0: closed");
-    } else if (limit->seconds != 0) {
-        describe_rate_limit(segment, limit, facts, text, size);
-    } else if (has_room) {
-        (void)snprintf(text, size, "%d of %d in use on this host, so a slot is free%s",
-                       limit->in_use, limit->share,
-                       limit->observed ? "; the limit is only observed (enforce = no)" : "");
-    } else if (!is_shared && limit->limit == 1) {
-        (void)snprintf(text, size, "the only slot of the limit is in use on this host");
-    } else if (!is_shared) {
-        (void)snprintf(text, size, "all %d slots of the limit are in use on this host",
-                       limit->limit);
-    } else {
-        describe_used_share(limit, out, text, size);
-    }
-}
-
-/* ---- whole explanations ---- */
 
 /* Begin an explanation without limits. It admits, until a limit that is added refuses. */
 static void begin_explanation(const struct readonly_view *view, struct slotshare_explanation *out) {
