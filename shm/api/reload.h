@@ -42,6 +42,9 @@ int reload_publish_pending_rules(const struct segment *segment, uint32_t owner,
 int reload_set_ceiling_rules(slotshare *handle, uint32_t owner, const void *rules, size_t size,
                              const struct error_text *error);
 
+/** Remove the overrides that have ended from a private copy of the runtime changes. */
+void reload_drop_expired_overrides(struct conf_changes *changes);
+
 /** On a single host, return whether the rule set still contains an override that has expired.
  * Without overrides this costs one load. */
 static inline bool segment_has_expired_override(const struct segment *segment) {
