@@ -1,108 +1,24 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * slotshare explain: the limits for senders, which are [limit] sections that list senders or
- * count each of them. This file has two tasks:
+ * slotshare explain: find a full limit for senders that may delay the mail to a receiver.
  *
- *   - The name in --sender is a login, unless it begins with "from:" (an envelope sender) or
- *     "uid:" (a local user). explain_choose_sender() adds that prefix if it seems to be missing.
- *   - A question about a receiver names no sender, so the limits of its connection include none
- *     for senders. explain_find_sender_at_limit() searches the table of mail for one that is
- *     full, and that may delay mail to this receiver.
+ * A limit for senders is a [limit] section that lists senders, or counts each of them. A
+ * question about a receiver names no sender, so the limits of its connection include no such
+ * limit. This file searches the table of mail (shm/monitor/mail/table.h) instead, which has a
+ * *row* with the queued mail of each limit on all hosts. The row of [limit "each"] is named
+ * "limit:each", or "limit:each,sender:bob" if the limit counts each sender.
  *
- * The table of mail (shm/monitor/mail/table.h) has the queued mail of all hosts. The row of
- * [limit "each"] is named "limit:each", or "limit:each,sender:bob" if it counts each sender.
+ * A sender's row has mail for all receivers. Only the reports of this host can show whether any of
+ * that mail is for the receiver in question.
  */
 #include <inttypes.h>
 #include <string.h>
 
 #include "conf/base/parser.h"
 #include "conf/base/sender.h"
-#include "conf/check/senders.h"
 #include "shm/monitor/mail/table.h"
 #include "shm/monitor/suggested_command.h"
 #include "tools/slotshare/explain/explain.h"
-#include "tools/slotshare/explain/lines.h"
-
-/* ---- which sender the operator means ---- */
-
-/* What shows that a sender is in use, from the weakest to the strongest. */
-enum evidence {
-    EVIDENCE_NONE,
-    EVIDENCE_COUNTER, /* the segment has a counter for the sender */
-    EVIDENCE_CONFIG,  /* a [limit] of the configuration lists the sender */
-    EVIDENCE_ROW,     /* the table of mail has a row for the sender */
-};
-
-static bool table_has_sender(const struct snapshot *snapshot, const char *sender) {
-    size_t i;
-    const json_t *row;
-    json_array_foreach(json_object_get(snapshot->mail, "limits"), i, row) {
-        if (counter_name_has_part(field_text(row, "name"), sender)) {
-            return true;
-        }
-    }
-    return false;
-}
-
-static bool config_lists_sender(const struct conf *conf, const char *sender) {
-    for (size_t i = 0; i < conf->selectors; i++) {
-        if (strcmp(conf->selector[i].name, sender) == 0) {
-            return true;
-        }
-    }
-    return false;
-}
-
-static bool segment_counts_sender(const struct snapshot *snapshot, const char *sender) {
-    for (size_t i = 0; i < snapshot->counters; i++) {
-        if (counter_name_has_part(snapshot->counter[i].stat.name, sender)) {
-            return true;
-        }
-    }
-    return false;
-}
-
-/* Return the strongest evidence that a sender is in use. `conf` can be NULL. */
-static enum evidence evidence_of_sender(const struct snapshot *snapshot, const struct conf *conf,
-                                        const char *sender) {
-    if (table_has_sender(snapshot, sender)) {
-        return EVIDENCE_ROW;
-    }
-    if (conf != NULL && config_lists_sender(conf, sender)) {
-        return EVIDENCE_CONFIG;
-    }
-    return segment_counts_sender(snapshot, sender) ? EVIDENCE_COUNTER : EVIDENCE_NONE;
-}
-
-void explain_choose_sender(const struct snapshot *snapshot, const struct conf *conf,
-                           char identity[SLOTSHARE_BINDING_MAX + 1]) {
-    /* An identity is "BINDING,SENDER", or only "BINDING". */
-    char *comma = strchr(identity, ',');
-    if (comma == NULL) {
-        return;
-    }
-    char *login = comma + 1;
-
-    /* The alternative is an envelope sender if the name has an '@', and otherwise a local user. */
-    char prefixed[2 * SLOTSHARE_SENDER_MAX]; /* room for a prefix and the longest sender */
-    char numeric_uid[SLOTSHARE_SENDER_MAX + 1];
-    const char *prefix = strchr(login, '@') != NULL ? "from" : "uid";
-    (void)snprintf(prefixed, sizeof prefixed, "%s:%s", prefix, login);
-    const char *alternative = sender_resolve_user(prefixed, numeric_uid);
-    if (alternative == NULL) {
-        return; /* this host has no such user */
-    }
-
-    if (evidence_of_sender(snapshot, conf, alternative) >
-        evidence_of_sender(snapshot, conf, login)) {
-        lines_printf(stderr, LINES_INDENT,
-                     "note: this explains the sender %s, and not the login %s", alternative, login);
-        const size_t login_offset = (size_t)(login - identity);
-        (void)snprintf(login, SLOTSHARE_BINDING_MAX + 1 - login_offset, "%s", alternative);
-    }
-}
-
-/* ---- a full limit for senders that may delay a receiver's mail ---- */
 
 /* section_matches_name() takes NULL for a name that is not known. That matches only a section
  * which needs no such name. */
