@@ -23,11 +23,11 @@ static void log_refused_message(struct daemon *daemon, struct member *member,
     struct log_rate *rate = &member->refused_rate[result];
 
     member->refused[result]++;
-    if (log_rate_limit_allows_event(rate, daemon->now, COMPLAIN_MS)) {
+    if (log_rate_try_take_line(rate, daemon->now, COMPLAIN_MS)) {
         log_event(daemon->log, LOG_LEVEL_WARNING, "message_refused", "member", member->name, "url",
                   member->url, "reason", wire_strerror(result), "size", log_format_uint(size).text,
                   "count", log_format_uint(member->refused[result]).text, "suppressed",
-                  log_format_uint(rate->before).text, NULL);
+                  log_format_uint(rate->omitted_before).text, NULL);
     }
 }
 

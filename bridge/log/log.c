@@ -140,18 +140,18 @@ static bool try_take_line(struct log_rate *rate, uint64_t now_ms, uint64_t inter
     }
 
     if (rate->lines >= lines_max) {
-        rate->before = 0;
+        rate->omitted_before = 0;
         rate->omitted++;
         return false;
     }
 
     rate->lines++;
-    rate->before = rate->omitted;
+    rate->omitted_before = rate->omitted;
     rate->omitted = 0;
     return true;
 }
 
-bool log_rate_limit_allows_event(struct log_rate *rate, uint64_t now_ms, uint64_t interval_ms) {
+bool log_rate_try_take_line(struct log_rate *rate, uint64_t now_ms, uint64_t interval_ms) {
     return try_take_line(rate, now_ms, interval_ms, /* lines_max = */ 1);
 }
 
@@ -201,8 +201,9 @@ static void begin_log_line(struct line *line) {
                        level_name[line->level], line->event);
     line->head_length = line->length;
 
-    const bool has_left_out = rate != NULL && rate->before > 0;
-    append_key_value(line, "left_out", has_left_out ? log_format_uint(rate->before).text : NULL);
+    const bool has_left_out = rate != NULL && rate->omitted_before > 0;
+    append_key_value(line, "left_out",
+                     has_left_out ? log_format_uint(rate->omitted_before).text : NULL);
 }
 
 struct log_number log_format_int(int64_t value) {

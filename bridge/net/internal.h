@@ -61,7 +61,7 @@ struct net {
     const struct log *log;
     int event_fd; /**< readable when a connection to a member was opened or closed */
     struct refusal_stats refusals;
-    struct net_tls_files files; /**< the certificates in use now; all NULL without TLS */
+    struct tls_file_set files; /**< the certificates in use now; all NULL without TLS */
     /** tls_context_certificate_expiry() of these files. Other threads read it. */
     _Atomic int64_t certificates_expiry;
     struct net_watch watch;
@@ -129,7 +129,7 @@ void publisher_allow_member(struct net *net, const char *name);
 void publisher_drop_revoked_peers(struct net *net);
 /** Note that a node is no longer a member, so that its open connections do not count as requests to
  * join. */
-void publisher_forget_join_request(struct net *net, const char *name);
+void publisher_note_member_removed(struct net *net, const char *name);
 
 /** Make no further connection with the present certificates. An open one stays. */
 void subscriber_stop_dialing(struct subscriber *subscriber);

@@ -140,7 +140,7 @@ static int listen_on_url(struct net *net, const char *url, char *error, size_t e
 }
 
 int publisher_open(struct net *net, const char *url, char *error, size_t error_size) {
-    net->greeting = message_new(connection_publisher, /* body = */ NULL, /* size = */ 0);
+    net->greeting = message_new(connection_publisher_greeting, /* body = */ NULL, /* size = */ 0);
     net->epoll = epoll_create1(EPOLL_CLOEXEC);
 
     const int result = listen_on_url(net, url, error, error_size);
@@ -220,7 +220,7 @@ void publisher_rebind_if_moved(struct net *net, uint64_t now_ms) {
         if (listens_there) {
             listening->changed = false;
         } else if (lookup->addresses != NULL &&
-                   log_rate_limit_allows_event(&listening->rate, now_ms, ADDRESS_WARNING_MS)) {
+                   log_rate_try_take_line(&listening->rate, now_ms, ADDRESS_WARNING_MS)) {
             log_event(net->log, LOG_LEVEL_WARNING, "address_not_changed", "url", listening->url,
                       "address", net->address, "reason",
                       "the URL has no address of this host now, or its port is in use", NULL);

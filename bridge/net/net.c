@@ -32,7 +32,7 @@ enum {
 /* ---- certificates, which may change while the bridge runs ---- */
 
 static void warn_of_ignored_revocation_list(const struct net *net,
-                                            const struct net_tls_files *files) {
+                                            const struct tls_file_set *files) {
     log_event(net->log, LOG_LEVEL_WARNING, "revocation_list_ignored", "ca", files->path[TLS_CA],
               "reason", "it expires or is damaged, so its certificates are still accepted", "note",
               "create it with openssl ca -gencrl -crl_nextupdate 99991231235959Z", NULL);
@@ -50,8 +50,8 @@ static void stop_dialing_with_old_certificates(struct net *net) {
 
 enum net_renewal net_load_certificates(struct net *net, const char *const path[TLS_FILES],
                                        char *error, size_t error_size) {
-    struct net_tls_files files;
-    if (net_tls_load(&files, path, error, error_size) != 0) {
+    struct tls_file_set files;
+    if (tls_files_load(&files, path, error, error_size) != 0) {
         return NET_RENEWAL_BAD;
     }
 
@@ -59,19 +59,19 @@ enum net_renewal net_load_certificates(struct net *net, const char *const path[T
         tls_context_open(&files, /* server = */ true, net->conf->node, error, error_size);
     if (context == NULL) {
         const int saved_errno = errno;
-        net_tls_free(&files);
+        tls_files_free(&files);
         errno = saved_errno;
         return NET_RENEWAL_BAD;
     }
 
-    const bool unchanged = net_has_tls(net) && net_tls_files_are_equal(&files, &net->files);
+    const bool unchanged = net_has_tls(net) && tls_files_are_equal(&files, &net->files);
     if (files.has_ignored_list && !unchanged) {
         warn_of_ignored_revocation_list(net, &files);
     }
 
     /* Replace the files even if their contents are the same, because the paths may have changed. */
     net->certificates_expiry = tls_context_certificate_expiry(context);
-    net_tls_free(&net->files);
+    tls_files_free(&net->files);
     net->files = files;
     if (unchanged) {
         tls_context_close(context);
@@ -313,7 +313,7 @@ void net_close(struct net *net) {
     for (uint32_t i = 0; i < NET_MEMBERS_MAX; i++) {
         subscriber_close(&net->subscriber[i]);
     }
-    net_tls_free(&net->files);
+    tls_files_free(&net->files);
     close(net->event_fd);
     free(net);
 }

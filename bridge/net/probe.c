@@ -162,9 +162,9 @@ static bool exchange_greetings(struct net_probe *probe) {
     uint8_t header[CONNECTION_HEADER];
     const bool uses_tls = probe->tls != NULL;
 
-    const int sent = uses_tls
-                         ? mbedtls_ssl_write(&probe->session, connection_subscriber, sizeof header)
-                         : mbedtls_net_send(&probe->socket, connection_subscriber, sizeof header);
+    const int sent =
+        uses_tls ? mbedtls_ssl_write(&probe->session, connection_subscriber_greeting, sizeof header)
+                 : mbedtls_net_send(&probe->socket, connection_subscriber_greeting, sizeof header);
     if (sent <= 0) {
         return fail_with_mbedtls_error(probe, sent);
     }
@@ -175,7 +175,8 @@ static bool exchange_greetings(struct net_probe *probe) {
         return fail_with_mbedtls_error(probe, received);
     }
 
-    if (received != sizeof header || memcmp(header, connection_publisher, sizeof header) != 0) {
+    if (received != sizeof header ||
+        memcmp(header, connection_publisher_greeting, sizeof header) != 0) {
         return fail_probe(probe, "another program, not a bridge, answers there");
     }
     return true;
@@ -273,7 +274,7 @@ static void *run_probe_thread(void *arg) {
     return NULL;
 }
 
-static bool set_up_tls(struct net_probe *probe, const struct net_tls_files *files) {
+static bool set_up_tls(struct net_probe *probe, const struct tls_file_set *files) {
     char ignored_error[512];
 
     probe->tls = tls_context_open(files, /* server = */ false, /* self = */ NULL, ignored_error,
@@ -289,7 +290,7 @@ static bool set_up_tls(struct net_probe *probe, const struct net_tls_files *file
 }
 
 struct net_probe *net_probe_start(const struct conf_member *member,
-                                  const struct net_tls_files *files) {
+                                  const struct tls_file_set *files) {
     pthread_t thread;
     struct net_probe *probe = calloc(1, sizeof *probe);
     if (probe == NULL) {

@@ -418,7 +418,7 @@ void publisher_drop_revoked_peers(struct net *net) {
     }
 }
 
-void publisher_forget_join_request(struct net *net, const char *name) {
+void publisher_note_member_removed(struct net *net, const char *name) {
     for (size_t i = 0; i < net->connections; i++) {
         struct connection *conn = net->connection[i];
         if (conn->admitted && strcmp(conn->joining_name, name) == 0) {

@@ -28,10 +28,10 @@ enum {
 enum { PROTOCOL_PUBLISHER = 32, PROTOCOL_SUBSCRIBER = 33 };
 
 /* A greeting is "\0SP\0", the sender's protocol in two bytes (big-endian), and two zeros. */
-const uint8_t connection_subscriber[CONNECTION_HEADER] = {0, 'S', 'P', 0, 0, PROTOCOL_SUBSCRIBER,
-                                                          0, 0};
-const uint8_t connection_publisher[CONNECTION_HEADER] = {0, 'S', 'P', 0, 0, PROTOCOL_PUBLISHER,
-                                                         0, 0};
+const uint8_t connection_subscriber_greeting[CONNECTION_HEADER] = {
+    0, 'S', 'P', 0, 0, PROTOCOL_SUBSCRIBER, 0, 0};
+const uint8_t connection_publisher_greeting[CONNECTION_HEADER] = {
+    0, 'S', 'P', 0, 0, PROTOCOL_PUBLISHER, 0, 0};
 
 /* ---- messages that connections share ---- */
 
@@ -197,7 +197,7 @@ bool connection_read_greeting(struct connection *conn) {
         }
 
         conn->greeting_size += (size_t)received;
-        if (memcmp(conn->greeting, connection_subscriber, conn->greeting_size) != 0) {
+        if (memcmp(conn->greeting, connection_subscriber_greeting, conn->greeting_size) != 0) {
             connection_refuse(conn, REFUSAL_NOT_A_BRIDGE);
             return false;
         }

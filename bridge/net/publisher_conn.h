@@ -35,8 +35,8 @@ struct message *message_new(const uint8_t *head, const void *body, size_t size);
 void message_unref(struct message *message);
 
 /** What a subscriber of nng's sends first, and what a publisher answers. */
-extern const uint8_t connection_subscriber[CONNECTION_HEADER];
-extern const uint8_t connection_publisher[CONNECTION_HEADER];
+extern const uint8_t connection_subscriber_greeting[CONNECTION_HEADER];
+extern const uint8_t connection_publisher_greeting[CONNECTION_HEADER];
 
 struct connection {
     mbedtls_net_context socket;

@@ -82,7 +82,7 @@ void refusal_count_and_log(struct refusal_stats *stats, enum refusal why, const 
     struct log_rate *rate = &find_or_replace_log_entry(stats, why, address)->rate;
 
     stats->count[why]++;
-    if (!log_rate_limit_allows_event(rate, now_ms, REFUSAL_EVERY_MS)) {
+    if (!log_rate_try_take_line(rate, now_ms, REFUSAL_EVERY_MS)) {
         return;
     }
 
@@ -91,5 +91,5 @@ void refusal_count_and_log(struct refusal_stats *stats, enum refusal why, const 
     log_event(stats->log, LOG_LEVEL_WARNING, "connection_refused", "from", address, "code",
               refusal_texts[why].code, "certificate", certificate, "reason",
               refusal_texts[why].reason, "suppressed",
-              rate->before > 0 ? log_format_uint(rate->before).text : NULL, NULL);
+              rate->omitted_before > 0 ? log_format_uint(rate->omitted_before).text : NULL, NULL);
 }

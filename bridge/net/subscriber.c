@@ -71,7 +71,7 @@ static int dial_member(struct net *net, struct subscriber *subscriber, char *err
 
     int nng_error = 0;
     if (value_url_uses_tls(url)) {
-        nng_error = net_tls_config(&tls, &net->files, member->name);
+        nng_error = tls_create_nng_config(&tls, &net->files, member->name);
     }
     if (nng_error == 0) {
         nng_error = link_dial(subscriber->link, url, tls);
@@ -191,7 +191,7 @@ void net_remove_member(struct net *net, uint32_t index) {
 
     subscriber->used = false;
     subscriber->leaving = true; /* until the next net_maintain_connections() finds no connection */
-    publisher_forget_join_request(net, subscriber->member.name);
+    publisher_note_member_removed(net, subscriber->member.name);
     subscriber_stop_dialing(subscriber);
 
     net_probe_free(subscriber->probe);

@@ -94,7 +94,7 @@ static bool crl_never_expires(const char *list) {
 
 /* Find the revocation lists in the CA file, and set files->revoked and files->has_ignored_list.
  * @return false: out of memory */
-static bool load_revocation_lists(struct net_tls_files *files) {
+static bool load_revocation_lists(struct tls_file_set *files) {
     static const char begin_marker[] = "-----BEGIN X509 CRL-----";
     static const char end_marker[] = "-----END X509 CRL-----";
     const char *rest = files->text[TLS_CA];
@@ -149,31 +149,31 @@ static void explain_unreadable_file(const char *option, const char *path, char *
     }
 }
 
-int net_tls_load(struct net_tls_files *out, const char *const path[TLS_FILES], char *error,
-                 size_t error_size) {
+int tls_files_load(struct tls_file_set *out, const char *const path[TLS_FILES], char *error,
+                   size_t error_size) {
     static const char *const option[TLS_FILES] = {
         [TLS_CERTIFICATE] = "certificate", [TLS_KEY] = "key", [TLS_CA] = "ca"};
 
-    *out = (struct net_tls_files){0};
+    *out = (struct tls_file_set){0};
     for (size_t i = 0; i < TLS_FILES; i++) {
         out->text[i] = read_file(path[i], /* is_key = */ i == TLS_KEY);
         out->path[i] = out->text[i] != NULL ? strdup(path[i]) : NULL;
         if (out->path[i] == NULL) {
             explain_unreadable_file(option[i], path[i], error, error_size);
-            net_tls_free(out);
+            tls_files_free(out);
             return -1;
         }
     }
 
     if (!load_revocation_lists(out)) {
-        net_tls_free(out);
+        tls_files_free(out);
         return text_format_error(error, error_size, "cannot read ca = %s: out of memory",
                                  path[TLS_CA]);
     }
     return 0;
 }
 
-void net_tls_free(struct net_tls_files *files) {
+void tls_files_free(struct tls_file_set *files) {
     for (size_t i = 0; i < TLS_FILES; i++) {
         if (files->text[i] != NULL) {
             explicit_bzero(files->text[i], strlen(files->text[i]));
@@ -183,10 +183,10 @@ void net_tls_free(struct net_tls_files *files) {
     }
 
     free(files->revoked);
-    *files = (struct net_tls_files){0};
+    *files = (struct tls_file_set){0};
 }
 
-bool net_tls_files_are_equal(const struct net_tls_files *a, const struct net_tls_files *b) {
+bool tls_files_are_equal(const struct tls_file_set *a, const struct tls_file_set *b) {
     bool equal = true;
 
     for (size_t i = 0; i < TLS_FILES; i++) {

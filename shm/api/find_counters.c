@@ -158,7 +158,7 @@ __attribute__((hot)) static int find_counters(slotshare *handle,
 
     /* Try the cache, unless the names are too long to store. A message has the same names as its
      * connection, so its key is inverted to keep the two entries apart. */
-    const bool names_fit = pack_connection_names(connection, counters);
+    const bool names_fit = connection_names_pack(connection, counters);
     counters->key = of_message ? ~counters->key : counters->key;
     slotshare_counters *cached = &self->found[counters->key % COUNTER_CACHE_ENTRIES];
     if (names_fit && cache_entry_is_valid(&handle->segment, cached, counters)) {

@@ -26,12 +26,12 @@ void readonly_open(slotshare *handle, struct readonly_view *out) {
     size_t size;
 
     /* A writable handle removes expired overrides once, instead of a preview at each call. */
-    if (!handle->segment.read_only && segment_has_expired_override(&handle->segment)) {
+    if (!handle->segment.read_only && reload_has_expired_override(&handle->segment)) {
         (void)reload_remove_expired_overrides(handle);
     }
 
     out->segment = handle->segment;
-    if (!segment_has_expired_override(&handle->segment)) {
+    if (!reload_has_expired_override(&handle->segment)) {
         out->rules = NULL;
         return;
     }

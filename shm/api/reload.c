@@ -337,7 +337,7 @@ enum {
 /* The edit for an expiry. edit_active_config() has dropped the ended overrides already, so this
  * only cancels the change if another process has just made it. */
 static int check_expiry_is_still_due(struct change *change) {
-    return segment_has_expired_override(&change->handle->segment) ? SLOTSHARE_OK : UNCHANGED;
+    return reload_has_expired_override(&change->handle->segment) ? SLOTSHARE_OK : UNCHANGED;
 }
 
 COLD bool reload_remove_expired_overrides(slotshare *handle) {
@@ -347,7 +347,7 @@ COLD bool reload_remove_expired_overrides(slotshare *handle) {
     if (change_single_host_limits(&change, EXPIRY_WAIT_MS) == SLOTSHARE_OK) {
         return true;
     }
-    return !segment_has_expired_override(&handle->segment);
+    return !reload_has_expired_override(&handle->segment);
 }
 
 void *reload_rules_without_old_overrides(slotshare *handle, size_t *size) {

@@ -47,19 +47,19 @@ void reload_drop_expired_overrides(struct conf_changes *changes);
 
 /** On a single host, return whether the rule set still contains an override that has expired.
  * Without overrides this costs one load. */
-static inline bool segment_has_expired_override(const struct segment *segment) {
+static inline bool reload_has_expired_override(const struct segment *segment) {
     /* On a single host, `session_end` is when the next override expires. acquire: whoever reads a
      * later expiry also sees the limits without the expired override. */
     uint64_t end = atomic_load_explicit(&segment->header->session_end, memory_order_acquire);
     return end != UINT64_MAX && !segment_is_clustered(segment) && clock_boot() >= end;
 }
 
-/** When segment_has_expired_override(): remove overrides that have ended, or wait until another
+/** When reload_has_expired_override(): remove overrides that have ended, or wait until another
  * thread or process has removed them.
  * @return true: they are removed, try again; false: it failed, or took too long. */
 bool reload_remove_expired_overrides(slotshare *handle);
 
-/** When segment_has_expired_override(): return the rule set without these overrides, and its size.
+/** When reload_has_expired_override(): return the rule set without these overrides, and its size.
  * Free it with free().
  * @return NULL: out of memory, or the limits are changing now. */
 void *reload_rules_without_old_overrides(slotshare *handle, size_t *size);

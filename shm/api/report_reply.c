@@ -559,13 +559,13 @@ int slotshare_report_for(slotshare *handle, const slotshare_slot *slot,
 }
 
 int slotshare_report(slotshare *handle, slotshare_slot slot, const char *reply) {
-    char names[SLOTSHARE_NAMES_MAX + 3]; /* the room that read_connection_names() needs */
+    char names[SLOTSHARE_NAMES_MAX + 3]; /* the room that connection_names_read() needs */
     struct slotshare_connection connection;
 
     if (handle == NULL) {
         return SLOTSHARE_EINVAL;
     }
-    if (!read_connection_names(&handle->segment, slot, names, &connection)) {
+    if (!connection_names_read(&handle->segment, slot, names, &connection)) {
         return SLOTSHARE_ESTALE;
     }
     return slotshare_report_for(handle, &slot, &connection, /* flags = */ 0, reply);

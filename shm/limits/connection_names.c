@@ -22,7 +22,7 @@ _Static_assert(UNPACKED_NAMES_SIZE == SLOTSHARE_NAMES_MAX + NAME_COUNT,
 
 /* The text is host, domain and binding, each with a NUL. A name that does not fit is omitted, as if
  * the caller had not set it. */
-bool pack_connection_names(const struct slotshare_connection *connection,
+bool connection_names_pack(const struct slotshare_connection *connection,
                            slotshare_counters *counters) {
     const char *const names[] = {connection->host, connection->domain, connection->binding};
     bool all_fit = true;
@@ -58,13 +58,13 @@ static struct slotshare_connection split_names(char *text) {
     return (struct slotshare_connection){.binding = binding, .domain = domain, .host = text};
 }
 
-struct slotshare_connection unpack_connection_names(const slotshare_counters *counters,
+struct slotshare_connection connection_names_unpack(const slotshare_counters *counters,
                                                     char *text) {
     memcpy(text, counters->names, SLOTSHARE_NAMES_MAX);
     return split_names(text);
 }
 
-const char *packed_binding_name(const slotshare_counters *counters) {
+const char *connection_names_binding(const slotshare_counters *counters) {
     const size_t length = counters->length;
     if (length == 0 || length > sizeof counters->names || counters->names[length - 1] != '\0') {
         return "";
@@ -75,7 +75,7 @@ const char *packed_binding_name(const slotshare_counters *counters) {
     return previous_nul != NULL ? previous_nul + 1 : "";
 }
 
-void write_connection_names(struct slot_names *names, const slotshare_counters *counters) {
+void connection_names_write(struct slot_names *names, const slotshare_counters *counters) {
     const size_t max_length = sizeof counters->names;
     const size_t length = counters->length < max_length ? counters->length : max_length;
 
@@ -94,7 +94,7 @@ void write_connection_names(struct slot_names *names, const slotshare_counters *
     atomic_store_explicit(&names->key, counters->key, memory_order_release);
 }
 
-bool copy_connection_names(const struct segment *segment, uint32_t slot, char *text,
+bool connection_names_copy(const struct segment *segment, uint32_t slot, char *text,
                            struct slotshare_connection *connection) {
     const struct slot_names *names = &segment->names[slot];
     const uint64_t key = atomic_load_explicit(&names->key, memory_order_acquire);
@@ -105,9 +105,9 @@ bool copy_connection_names(const struct segment *segment, uint32_t slot, char *t
     return end <= text + SLOTSHARE_NAMES_MAX && XXH3_64bits(text, (size_t)(end - text)) == key;
 }
 
-bool read_connection_names(const struct segment *segment, slotshare_slot slot, char *text,
+bool connection_names_read(const struct segment *segment, slotshare_slot slot, char *text,
                            struct slotshare_connection *connection) {
     return slot_is_held(segment, slot) &&
-           copy_connection_names(segment, (uint32_t)slot.record, text, connection) &&
+           connection_names_copy(segment, (uint32_t)slot.record, text, connection) &&
            slot_is_held(segment, slot);
 }

@@ -13,38 +13,38 @@ enum { UNPACKED_NAMES_SIZE = SLOTSHARE_NAMES_MAX + 3 };
 
 /** Copy the names of a connection into `counters`, as far as there is room.
  * @return true: all fit */
-bool pack_connection_names(const struct slotshare_connection *connection,
+bool connection_names_pack(const struct slotshare_connection *connection,
                            slotshare_counters *counters);
 
 /** Return the binding among the names in `counters`; "": there is none, or it did not fit. */
-const char *packed_binding_name(const slotshare_counters *counters);
+const char *connection_names_binding(const slotshare_counters *counters);
 
 /** Return all packed names. @param text  gets them: UNPACKED_NAMES_SIZE bytes */
-struct slotshare_connection unpack_connection_names(const slotshare_counters *counters, char *text);
+struct slotshare_connection connection_names_unpack(const slotshare_counters *counters, char *text);
 
 /** Copy the names into a free slot record of the caller. */
-void write_connection_names(struct slot_names *names, const slotshare_counters *counters);
+void connection_names_write(struct slot_names *names, const slotshare_counters *counters);
 
 /**
  * Store the names of a connection. Call it before its last slot is acquired, because that one
  * identifies it. relaxed: published with the slot's word
  */
-static inline void store_connection_names_in_slot(const struct segment *segment,
+static inline void connection_names_store_in_slot(const struct segment *segment,
                                                   const slotshare_counters *counters,
                                                   uint32_t slot) {
     struct slot_names *names = &segment->names[slot];
     if (atomic_load_explicit(&names->key, memory_order_relaxed) != counters->key) {
-        write_connection_names(names, counters);
+        connection_names_write(names, counters);
     }
     atomic_store_explicit(&segment->slots[slot].limits_gen, counters->rules, memory_order_relaxed);
 }
 
 /** Read the names of a slot's connection. text: UNPACKED_NAMES_SIZE bytes, to which
  * `connection` points. @return false: the slot was released, or the segment is damaged */
-bool read_connection_names(const struct segment *segment, slotshare_slot slot, char *text,
+bool connection_names_read(const struct segment *segment, slotshare_slot slot, char *text,
                            struct slotshare_connection *connection);
 
-/** As read_connection_names(), for the index of a slot record, whether or not that is held.
+/** As connection_names_read(), for the index of a slot record, whether or not that is held.
  * @return false: the names have changed meanwhile, or are damaged */
-bool copy_connection_names(const struct segment *segment, uint32_t slot, char *text,
+bool connection_names_copy(const struct segment *segment, uint32_t slot, char *text,
                            struct slotshare_connection *connection);

@@ -61,7 +61,7 @@ static bool find_required_counters(const struct segment *segment, uint32_t me, u
     uint64_t rules_generation;
 
     out->count = 0;
-    if (!copy_connection_names(segment, slot, text, &names)) {
+    if (!connection_names_copy(segment, slot, text, &names)) {
         return false;
     }
     if (caps_resolve_connection(segment, &names, /* is_message = */ false, &matches,

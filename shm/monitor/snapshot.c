@@ -288,8 +288,8 @@ static int visit_counter(const struct slotshare_counter_stat *stat,
     }
 
     /* Drop rows on the way, so that a million counters need little memory. */
-    if (choice->most > 0 && out->counters == 2 * choice->most) {
-        keep_most_used_counters(out, choice->most);
+    if (choice->max_counters > 0 && out->counters == 2 * choice->max_counters) {
+        keep_most_used_counters(out, choice->max_counters);
     }
 
     struct counter_row *row =
@@ -643,7 +643,7 @@ int snapshot_read(struct segment_reader *reader, const struct snapshot_choice *c
     }
 
     /* Read slots and owners first, so that the counters of these slots are found, too. */
-    const bool is_whole = choice->most == 0;
+    const bool is_whole = choice->max_counters == 0;
     int slots_result =
         is_whole ? slotshare_stat_slots(reader->handle, visit_slot, &reading) : SLOTSHARE_OK;
     int owners_result =
@@ -674,7 +674,7 @@ int snapshot_read(struct segment_reader *reader, const struct snapshot_choice *c
         filter_process_rows(out, /* keeps_all = */ choice->counter == NULL);
         resolve_names_in_rows(out);
     } else {
-        keep_most_used_counters(out, choice->most);
+        keep_most_used_counters(out, choice->max_counters);
     }
     snapshot_read_mail_queue_table(out, reader->handle);
 

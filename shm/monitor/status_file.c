@@ -120,7 +120,7 @@ json_t *status_file_read(const char *segment) {
 }
 
 const json_t *status_file_find_node(const json_t *status_file, const char *name) {
-    return find_entry_by_name(json_object_get(status_file, "cluster"), name);
+    return field_find_by_name(json_object_get(status_file, "cluster"), name);
 }
 
 const json_t *status_file_find_problem(const json_t *status_file, const char *kind,

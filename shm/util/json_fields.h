@@ -14,4 +14,4 @@ bool field_is_true(const json_t *object, const char *key);
 bool field_equals(const json_t *object, const char *key, const char *text);
 
 /** Return the first object of an array whose field "name" equals this text; NULL: none. */
-const json_t *find_entry_by_name(const json_t *list, const char *name);
+const json_t *field_find_by_name(const json_t *list, const char *name);

@@ -27,7 +27,7 @@ static bool is_own_file(const struct stat *file, mode_t mode) {
     return file->st_uid == geteuid() && file->st_nlink == 1 && file->st_mode == (S_IFREG | mode);
 }
 
-int open_or_recreate_owned_file(const char *path, mode_t mode) {
+int report_open_owned_file(const char *path, mode_t mode) {
     enum { FLAGS = O_RDWR | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC };
     struct stat file;
 
@@ -49,7 +49,7 @@ int report_open(const char *path, enum report_lock kind) {
     const int command = kind == REPORT_LOCK_OF_FILE ? F_OFD_SETLK : F_SETLK;
     const struct flock lock = {.l_type = F_WRLCK}; /* of the whole file */
 
-    const int fd = open_or_recreate_owned_file(path, S_IRUSR | S_IWUSR | S_IRGRP | S_IROTH);
+    const int fd = report_open_owned_file(path, S_IRUSR | S_IWUSR | S_IRGRP | S_IROTH);
     if (fd >= 0 && fcntl(fd, command, &lock) != 0) {
         return close_after_error(fd);
     }

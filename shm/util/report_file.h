@@ -12,7 +12,7 @@
 /** Open a file in the segment's directory for reading and writing. Other users can write to that
  * directory, so anything but this user's own file with this mode is replaced.
  * @return -1, and errno */
-int open_or_recreate_owned_file(const char *path, mode_t mode);
+int report_open_owned_file(const char *path, mode_t mode);
 
 enum report_lock {
     REPORT_LOCK_OF_PROCESS, /**< no child inherits it, but closing any descriptor ends it */

@@ -112,7 +112,7 @@ char *text_make_printable(char *text) {
     return text;
 }
 
-int terminal_width(FILE *out) {
+int text_terminal_width(FILE *out) {
     enum { USUAL_COLUMNS = 80, MIN_COLUMNS = 40 };
     struct winsize size = {0};
 

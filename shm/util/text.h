@@ -33,7 +33,7 @@ char *text_make_printable(char *text);
 int text_width(const char *in);
 
 /** Return the columns of the terminal that `out` is; 0: it is no terminal. */
-int terminal_width(FILE *out);
+int text_terminal_width(FILE *out);
 
 /** Return how many bytes of a text go on a line of `columns`, which ends at a space if it can. */
 size_t text_wrap_position(const char *text, int columns);

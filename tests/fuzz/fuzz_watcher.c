@@ -87,8 +87,8 @@ static void as_queue_manager(const char *data, size_t size) {
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     struct turn turn;
     as_request((const char *)data, size);
-    parse_postqueue_json_line((const char *)data, size,
-                              &(struct listing_handlers){check_message, check_deferral});
+    request_parse_listing_line((const char *)data, size,
+                               &(struct listing_handlers){check_message, check_deferral});
     as_dialogue((const char *)data, size);
     as_queue_manager((const char *)data, size);
     next_hop_reset();

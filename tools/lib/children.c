@@ -7,7 +7,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-bool add_children_of_process(pid_t pid, pid_t *list, size_t *count, size_t capacity) {
+bool children_append_to_list(pid_t pid, pid_t *list, size_t *count, size_t capacity) {
     char text[64]; /* first the pattern of the files, then each number in them */
     glob_t files = {0};
     (void)snprintf(text, sizeof text, "/proc/%d/task/*/children", (int)pid);

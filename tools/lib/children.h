@@ -7,4 +7,4 @@
 /** Append the children of all threads of a process to `list`, which has `*count` entries, and room
  * for `capacity`. Further children are left out.
  * @return false: they are not known, because the process has ended or the kernel has no lists */
-bool add_children_of_process(pid_t pid, pid_t *list, size_t *count, size_t capacity);
+bool children_append_to_list(pid_t pid, pid_t *list, size_t *count, size_t capacity);

@@ -37,7 +37,7 @@ void print_wrapped(int indent, const char *format, ...) {
     va_end(values);
 
     /* Wrap only on a terminal. */
-    const int columns = terminal_width(stdout);
+    const int columns = text_terminal_width(stdout);
     const int width = columns > 0 ? columns : INT_MAX;
     text_wrap(stdout, text_make_printable(text), width, /* first = */ 0, /* rest = */ indent);
 }

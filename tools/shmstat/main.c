@@ -202,7 +202,7 @@ static int print_repeatedly(struct segment_reader *source, const struct settings
 static int print_metrics(struct segment_reader *source, const struct settings *settings) {
     const enum metrics_format format = settings->openmetrics ? METRICS_OPEN : METRICS_TEXT;
     const struct snapshot_choice choice = {
-        .idle = true, .anonymous = !settings->senders, .most = METRICS_COUNTERS};
+        .idle = true, .anonymous = !settings->senders, .max_counters = METRICS_COUNTERS};
     struct snapshot snapshot = {.checks_host = true};
     const int result = snapshot_read(source, &choice, &snapshot);
 

@@ -38,7 +38,7 @@ static int bridge_answer_timeout_ms(int64_t left_ms) {
 /* Print that all members have this configuration. Only scripts need its epoch. `file` is "" if
  * the line is not about a file. */
 static void print_config_is_committed(const char *file, const char *state, const json_t *answer) {
-    const bool is_terminal = terminal_width(stdout) > 0;
+    const bool is_terminal = text_terminal_width(stdout) > 0;
     const char *separator = *file != '\0' ? ": " : "";
 
     if (is_terminal) {
@@ -100,7 +100,7 @@ static bool some_member_lacks_config(const json_t *status, const char *digest) {
 static void print_stage_of_change(const json_t *pending) {
     const bool is_promised = field_number(pending, "promised") != 0;
 
-    if (terminal_width(stdout) <= 0) {
+    if (text_terminal_width(stdout) <= 0) {
         puts(is_promised ? "promised" : "proposed");
     } else if (is_promised) {
         puts("promised: the hosts agree, and some are finishing their open connections");
@@ -120,7 +120,7 @@ static int print_uncommitted_change(const json_t *status, const struct accepted_
     print_what_change_waits_for(pending);
 
     const bool is_local_file = accepted->version == VERSION_OF_FILE && !accepted->pushed;
-    if (is_local_file && terminal_width(stdout) > 0) {
+    if (is_local_file && text_terminal_width(stdout) > 0) {
         const bool is_only_proposed = field_number(pending, "promised") == 0;
         if (is_only_proposed && some_member_lacks_config(status, accepted->digest)) {
             puts("Load the same limits on the other members, or add --all to send them this file.");
@@ -300,7 +300,7 @@ static const char *find_end_of_difference(const char *list) {
 /* Print a list from conf_describe_differences(). A terminal gets a line for each difference. */
 static void print_differences(const char *list) {
     char line[4096];
-    if (terminal_width(stdout) == 0) {
+    if (text_terminal_width(stdout) == 0) {
         print_line(stdout, "%s", list);
         return;
     }
@@ -382,7 +382,7 @@ int ask_bridge_to_apply_change(const struct bridge_client *client, struct conf_c
 }
 
 void print_config_differences(const char *file, const char *changes, bool differs) {
-    if (differs && terminal_width(stdout) > 0) {
+    if (differs && text_terminal_width(stdout) > 0) {
         print_line(stdout, "%s:", file);
         print_differences(changes);
     } else {

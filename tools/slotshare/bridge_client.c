@@ -70,7 +70,7 @@ bool cluster_bridge_has_run(const struct bridge_client *client) {
     return !client->is_single_host && access(client->path, F_OK) == 0;
 }
 
-bool single_host_lacks_bridge(const struct bridge_client *client) {
+bool print_if_single_host_lacks_bridge(const struct bridge_client *client) {
     struct slotshare_segment_stat stat;
     if (!read_segment_stat(client->name, client->directory, &stat) || stat.clustered ||
         stat.bridge_alive) {

@@ -57,4 +57,4 @@ json_t *ask_bridge_status_quietly(const struct bridge_client *client);
 int ask_bridge_status(const struct bridge_client *client, json_t **answer);
 
 /** If this is a single host on which no bridge runs, print how to start one, and return true. */
-bool single_host_lacks_bridge(const struct bridge_client *client);
+bool print_if_single_host_lacks_bridge(const struct bridge_client *client);

@@ -128,7 +128,7 @@ static int read_process_state(pid_t pid) {
 
 enum descendants descendants_check_for_connections(uint32_t ignored_inode) {
     struct walk walk = {.activity = DESCENDANTS_IDLE, .ignored_inode = ignored_inode};
-    if (!add_children_of_process(getpid(), walk.pid, &walk.count, PROCESSES_MAX)) {
+    if (!children_append_to_list(getpid(), walk.pid, &walk.count, PROCESSES_MAX)) {
         return DESCENDANTS_CONNECTED;
     }
 
@@ -141,7 +141,7 @@ enum descendants descendants_check_for_connections(uint32_t ignored_inode) {
         if (state != STATE_ZOMBIE) {
             inspect_descriptors(&walk, walk.pid[i]);
         }
-        (void)add_children_of_process(walk.pid[i], walk.pid, &walk.count, PROCESSES_MAX);
+        (void)children_append_to_list(walk.pid[i], walk.pid, &walk.count, PROCESSES_MAX);
     }
 
     if (walk.count >= PROCESSES_MAX) {

@@ -38,7 +38,7 @@ static void list_added_members(const json_t *members, const json_t *roles,
     const json_t *member;
     json_array_foreach(members, i, member) {
         const char *name = field_text(member, "name");
-        const json_t *node = find_entry_by_name(json_object_get(roles, "nodes"), name);
+        const json_t *node = field_find_by_name(json_object_get(roles, "nodes"), name);
         if (!field_is_true(member, "member_now") || conf_member_find(bridge_conf, name) != NULL) {
             continue;
         }
@@ -53,7 +53,7 @@ static void list_added_members(const json_t *members, const json_t *roles,
 static void list_removed_members(const json_t *members, const struct conf *bridge_conf,
                                  struct conf_changes *out) {
     for (uint32_t i = 0; i < bridge_conf->members; i++) {
-        const json_t *member = find_entry_by_name(members, bridge_conf->member[i].name);
+        const json_t *member = field_find_by_name(members, bridge_conf->member[i].name);
         if (!field_is_true(member, "member_now") && !field_is_true(member, "member_then")) {
             add_member_change(out, bridge_conf->member[i].name, CONF_LISTED_REMOVED,
                               /* url = */ "");

@@ -151,8 +151,7 @@ bool daemon_audit_store_file(struct daemon *daemon, enum state_file file, const 
     const bool stored = text != NULL && state_store(daemon->state, file, HEAD_UNUSED, HEAD_UNUSED,
                                                     text, size, error, sizeof error) == 0;
 
-    if (!stored &&
-        log_rate_limit_allows_event(&daemon->auditor->store_rate, daemon->now, COMPLAIN_MS)) {
+    if (!stored && log_rate_try_take_line(&daemon->auditor->store_rate, daemon->now, COMPLAIN_MS)) {
         log_event(daemon->log, LOG_LEVEL_WARNING, "state_not_written", "reason", error, "note",
                   "'slotshare changes' may lack entries after a restart", NULL);
     }

@@ -109,8 +109,8 @@ bool daemon_parse_member_config(const struct daemon *daemon, const struct member
     return config_version_restore(out, &saved, member->name, daemon->conf, NULL, 0) == 0;
 }
 
-const char *daemon_describe_config_difference(const struct daemon *daemon, struct member *member,
-                                              uint64_t digest) {
+const char *daemon_request_config_difference(const struct daemon *daemon, struct member *member,
+                                             uint64_t digest) {
     const uint64_t ours = daemon_latest_config(daemon)->digest;
 
     /* If either configuration has changed, begin a new comparison. */

@@ -9,8 +9,8 @@ void daemon_on_config_mismatch(struct daemon *daemon, uint64_t member_hash, uint
 /** Return how the configuration of a member with this digest differs from this node's. The first
  * call for a pair of digests requests the member's file, and the result is "" until that has
  * arrived. */
-const char *daemon_describe_config_difference(const struct daemon *daemon, struct member *member,
-                                              uint64_t digest);
+const char *daemon_request_config_difference(const struct daemon *daemon, struct member *member,
+                                             uint64_t digest);
 /** Handle a request for files, or a member's file. */
 void daemon_receive_config_file(struct daemon *daemon, struct member *member,
                                 const struct wire_file *file);

@@ -208,10 +208,10 @@ void daemon_broadcast_to_members(struct daemon *daemon, const struct wire_messag
     const int result = wire_encode(&daemon->encoder, message, &daemon->names,
                                    publish_encoded_message, daemon->net);
 
-    if (result != 0 && log_rate_limit_allows_event(&daemon->send_rate, daemon->now, COMPLAIN_MS)) {
+    if (result != 0 && log_rate_try_take_line(&daemon->send_rate, daemon->now, COMPLAIN_MS)) {
         log_event(daemon->log, LOG_LEVEL_ERROR, "message_not_sent", "kind",
                   log_format_int(message->kind).text, "reason",
                   "too large for one message, or out of memory", "suppressed",
-                  log_format_uint(daemon->send_rate.before).text, NULL);
+                  log_format_uint(daemon->send_rate.omitted_before).text, NULL);
     }
 }

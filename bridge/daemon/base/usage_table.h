@@ -67,7 +67,7 @@ void usage_expire(struct usage_table *table, struct usage_table_range range, uin
 typedef void (*usage_sender)(const struct wire_totals *message, void *arg);
 
 /** Start the next sweep early, because a member has lost messages. */
-void usage_schedule_full_resend(struct usage_table *table);
+void usage_request_early_sweep(struct usage_table *table);
 
 /**
  * Send the usage entries that are due. Call it about once a second: begin, pass every counter in

@@ -174,7 +174,7 @@ void daemon_push_receive(struct daemon *daemon, const struct member *member,
     } else if (!is_valid) {
         store_push_command(daemon, file->load, NOT_SENDING);
         log_file_not_adopted(daemon, member, error);
-    } else if (log_rate_limit_allows_event(&daemon->push.rate, daemon->now, COMPLAIN_MS)) {
+    } else if (log_rate_try_take_line(&daemon->push.rate, daemon->now, COMPLAIN_MS)) {
         /* Do not note this push as used, because the disk may have room when the member repeats it.
          */
         log_file_not_adopted(daemon, member, error);

@@ -58,13 +58,13 @@ enum { NOT_IN_SEGMENT = 0 };
 
 /* result: the negative error of control_share_set(), or NOT_IN_SEGMENT */
 static void log_share_failure(struct daemon *daemon, uint32_t key, int32_t result) {
-    if (log_rate_limit_allows_event(&daemon->share_rate, daemon->now, COMPLAIN_MS)) {
+    if (log_rate_try_take_line(&daemon->share_rate, daemon->now, COMPLAIN_MS)) {
         log_event(daemon->log, LOG_LEVEL_ERROR, "share_not_set", "counter",
                   counter_ids_name(daemon->keys, key), "reason",
                   result == NOT_IN_SEGMENT
                       ? "the table of counters is full, or no limit has this counter"
                       : slotshare_strerror(result),
-                  "suppressed", log_format_uint(daemon->share_rate.before).text, NULL);
+                  "suppressed", log_format_uint(daemon->share_rate.omitted_before).text, NULL);
     }
 }
 
@@ -135,7 +135,7 @@ static void warn_of_limit_mismatch(struct daemon *daemon, uint64_t member_hash, 
     char where[500] = "not set";
     char option[600];
 
-    if (!log_rate_limit_allows_event(&daemon->warn_rate, daemon->now, FREQUENT_LOG_MS)) {
+    if (!log_rate_try_take_line(&daemon->warn_rate, daemon->now, FREQUENT_LOG_MS)) {
         return;
     }
 
@@ -150,7 +150,7 @@ static void warn_of_limit_mismatch(struct daemon *daemon, uint64_t member_hash, 
               known ? option : NULL, "limit_here", known ? log_format_int(match.limit).text : NULL,
               "limit_there", log_format_int(their_limit).text, "reason",
               "the files of the members differ; the lowest limit of all counts", "suppressed",
-              log_format_uint(daemon->warn_rate.before).text, NULL);
+              log_format_uint(daemon->warn_rate.omitted_before).text, NULL);
 }
 
 static void log_refusal_by_core(struct daemon *daemon) {
@@ -170,7 +170,7 @@ static void log_refused_slot(struct daemon *daemon, const struct control_counter
     if (daemon->log->level != LOG_LEVEL_DEBUG || counter->wants <= counter->in_use) {
         return;
     }
-    if (!log_rate_limit_allows_event(&daemon->slot_rate, daemon->now, FREQUENT_LOG_MS)) {
+    if (!log_rate_try_take_line(&daemon->slot_rate, daemon->now, FREQUENT_LOG_MS)) {
         return;
     }
 
@@ -272,11 +272,11 @@ static void drain_core_actions(struct daemon *daemon) {
 
 static void report_key_table_full(struct daemon *daemon, const char *name) {
     daemon->keys_full_at = daemon->now;
-    if (log_rate_limit_allows_event(&daemon->keys_rate, daemon->now, COMPLAIN_MS)) {
+    if (log_rate_try_take_line(&daemon->keys_rate, daemon->now, COMPLAIN_MS)) {
         log_event(daemon->log, LOG_LEVEL_ERROR, "counter_not_followed", "counter", name, "reason",
                   "more contended counters than the bridge has room for", "room",
                   log_format_uint(daemon->keys_max).text, "suppressed",
-                  log_format_uint(daemon->keys_rate.before).text, NULL);
+                  log_format_uint(daemon->keys_rate.omitted_before).text, NULL);
     }
 }
 
@@ -308,7 +308,7 @@ int daemon_update_counter(const struct control_counter *counter, void *arg) {
 static int pass_scanned_counter(const struct control_counter *counter, void *arg) {
     struct daemon *daemon = arg;
 
-    if (quota_list_admits_counter(&daemon->scan_list, daemon, counter) &&
+    if (quota_list_take_or_omit(&daemon->scan_list, daemon, counter) &&
         !daemon_pass_counter_to_core(daemon, counter)) {
         daemon->scan_is_complete = false;
     }

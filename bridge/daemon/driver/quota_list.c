@@ -65,8 +65,8 @@ static void note_omission(struct quota_list *list, const struct control_counter 
     }
 }
 
-bool quota_list_admits_counter(struct quota_list *list, struct daemon *daemon,
-                               const struct control_counter *counter) {
+bool quota_list_take_or_omit(struct quota_list *list, struct daemon *daemon,
+                             const struct control_counter *counter) {
     if (!counter->quota || !core_may_omit_quotas(daemon->core)) {
         return true;
     }

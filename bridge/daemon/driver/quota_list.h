@@ -28,8 +28,8 @@ struct daemon;
 /** Count a counter in this pass, and record its omission if there is no room for it. Call this once
  * for each counter. One that is not a quota is always taken.
  * @return true: it is listed, so pass it to the core */
-bool quota_list_admits_counter(struct quota_list *list, struct daemon *daemon,
-                               const struct control_counter *counter);
+bool quota_list_take_or_omit(struct quota_list *list, struct daemon *daemon,
+                             const struct control_counter *counter);
 
 /** Return what a join with this list must declare as omitted. */
 static inline enum core_omits quota_list_omissions_for_join(const struct quota_list *list) {

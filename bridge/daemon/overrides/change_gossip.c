@@ -134,7 +134,7 @@ static void try_to_propose_runtime_changes(struct daemon *daemon, const char *wh
     daemon->due.changes = outcome.result == RELOAD_LATER || outcome.result == RELOAD_REFUSED;
     daemon->changes.load_next = daemon->now + RETRY_MS;
     if (outcome.result != RELOAD_REFUSED ||
-        log_rate_limit_allows_event(&daemon->changes.bad_rate, daemon->now, COMPLAIN_MS)) {
+        log_rate_try_take_line(&daemon->changes.bad_rate, daemon->now, COMPLAIN_MS)) {
         log_outcome_of_runtime_changes(daemon, &outcome, why);
     }
     conf_errors_free(&outcome.errors);
@@ -372,7 +372,7 @@ void daemon_changes_receive(struct daemon *daemon, const struct member *member,
         if (!daemon->due.list) {
             daemon->due.list = message->sum != conf_changes_checksum(&changes->now);
         }
-    } else if (log_rate_limit_allows_event(&changes->bad_rate, daemon->now, COMPLAIN_MS)) {
+    } else if (log_rate_try_take_line(&changes->bad_rate, daemon->now, COMPLAIN_MS)) {
         log_event(daemon->log, LOG_LEVEL_WARNING, "changes_refused", "member", member->name,
                   "reason", problem, NULL);
     }

@@ -127,11 +127,11 @@ static void reset_known_pace(struct daemon *daemon, struct known_pace *known,
 static void warn_of_full_tables(struct daemon *daemon, uint32_t delaying, bool lacks_room) {
     struct log_rate *rate = &daemon->throttles.paces_full_rate;
 
-    if (delaying == PACES_MAX && log_rate_limit_allows_event(rate, daemon->now, COMPLAIN_MS)) {
+    if (delaying == PACES_MAX && log_rate_try_take_line(rate, daemon->now, COMPLAIN_MS)) {
         log_event(daemon->log, LOG_LEVEL_WARNING, "paces_full", "note",
                   "each further receiver that is slowed ends the oldest pace", NULL);
     }
-    if (lacks_room && log_rate_limit_allows_event(rate, daemon->now, COMPLAIN_MS)) {
+    if (lacks_room && log_rate_try_take_line(rate, daemon->now, COMPLAIN_MS)) {
         log_event(daemon->log, LOG_LEVEL_WARNING, "paces_full", "note",
                   "the table of refused streams is full, so further senders are not slowed", NULL);
     }

@@ -34,7 +34,7 @@ static int report_if_above_base_share(const struct control_rate *rate, void *arg
     if (control_counter_read(daemon->control, rate->index, &counter) != SLOTSHARE_OK) {
         return 0;
     }
-    if (!quota_list_admits_counter(list, daemon, &counter)) {
+    if (!quota_list_take_or_omit(list, daemon, &counter)) {
         return 0;
     }
 

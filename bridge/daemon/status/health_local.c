@@ -81,7 +81,7 @@ static bool member_has_the_deviating_config(const struct daemon *daemon,
 
 static void add_config_mismatch_problem(const struct daemon *daemon, struct member *member,
                                         uint64_t theirs, struct problem_list *out) {
-    const char *difference = daemon_describe_config_difference(daemon, member, theirs);
+    const char *difference = daemon_request_config_difference(daemon, member, theirs);
     const char *version_hint = daemon_version_mismatch_hint(daemon, member);
     const bool is_difference_known = *difference != '\0';
     char cost[PROBLEM_PART_MAX];
@@ -120,7 +120,7 @@ static void check_member_configs(struct daemon *daemon, struct problem_list *out
         } else if (member->differs_since != 0 &&
                    daemon->now >= member->differs_since + daemon->timers.session / 2) {
             /* Request its file now, so that the difference is known when it is reported. */
-            (void)daemon_describe_config_difference(daemon, member, theirs);
+            (void)daemon_request_config_difference(daemon, member, theirs);
         }
 
         /* If its file is the same, it differs only in runtime changes. */
@@ -251,7 +251,7 @@ static void check_duplicate_member(struct daemon *daemon, struct problem_list *o
     (void)snprintf(description, sizeof description, "two machines are member %s, at %s and %s",
                    twin.name, twin.address[0], twin.address[1]);
     problem_add(out, &facts, "%s", description);
-    if (log_rate_limit_allows_event(&daemon->twin_rate, daemon->now, COMPLAIN_MS)) {
+    if (log_rate_try_take_line(&daemon->twin_rate, daemon->now, COMPLAIN_MS)) {
         log_event(daemon->log, LOG_LEVEL_ERROR, "member_twice", "member", twin.name, "reason",
                   description, "note",
                   "limits can be exceeded: stop the mail server and the bridge of one", NULL);

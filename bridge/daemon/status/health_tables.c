@@ -68,7 +68,7 @@ static bool take_turn_to_log(const char *table, uint64_t now, uint64_t every_ms)
         index++;
     }
     logged[index].hash = hash;
-    return log_rate_limit_allows_event(&logged[index].rate, now, every_ms);
+    return log_rate_try_take_line(&logged[index].rate, now, every_ms);
 }
 
 static void log_full_tables(struct daemon *daemon, const struct problem_list *problems,

@@ -61,7 +61,7 @@ static void add_to_history(const struct slotshare_counter_stat *stat, void *hist
  * @param history  NULL: it gets no sample this time
  * @return as snapshot_read() */
 static int scan_segment(struct sampler *sampler, struct history *history) {
-    struct snapshot_choice choice = {.problem = true, .most = COUNTERS_MAX};
+    struct snapshot_choice choice = {.problem = true, .max_counters = COUNTERS_MAX};
     struct slotshare_segment_stat stat;
 
     if (history == NULL || segment_reader_stat(&sampler->source, &stat) != SLOTSHARE_OK) {

@@ -124,7 +124,7 @@ static void read_outcomes(struct daemon *daemon) {
     }
 
     const uint64_t lost = control_lost_outcomes(daemon->control);
-    if (lost > lost_before && log_rate_limit_allows_event(&loss_rate, daemon->now, LOG_LOSS_MS)) {
+    if (lost > lost_before && log_rate_try_take_line(&loss_rate, daemon->now, LOG_LOSS_MS)) {
         log_event(daemon->log, LOG_LEVEL_WARNING, "outcomes_lost", "total",
                   log_format_uint(lost).text, "note",
                   "workers deliver faster than this bridge counts, so it shows too little mail. "

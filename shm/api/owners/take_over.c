@@ -138,7 +138,7 @@ int slotshare_take_over(slotshare *handle, int fd, slotshare_slot *slots, size_t
     }
 
     /* `fd` is a socket. In it are the predecessor's lock file, and the index of its leader. */
-    const uint32_t leader = lock_read_value_kept_in_socket(fd);
+    const uint32_t leader = lock_read_note_kept_in_socket(fd);
     const int kept_fd = lock_copy_fd_kept_in_socket(fd);
 
     pthread_mutex_lock(&handle->mutex);

@@ -34,7 +34,7 @@ uint32_t find_priority_counters(const slotshare *handle, const slotshare_counter
     for (uint32_t i = 0; i < counters->count; i++) {
         const uint32_t index = counters->counter[i].index;
         const bool is_listed =
-            priority_lists_binding(&handle->segment, index, packed_binding_name(counters));
+            priority_lists_binding(&handle->segment, index, connection_names_binding(counters));
         positions |= (uint32_t)is_listed << i;
     }
     return positions;
@@ -409,7 +409,7 @@ COLD static struct pace_hold find_pace(const slotshare *handle, struct thread *s
     uint32_t index = UINT32_MAX; /* matches no position if the pace's counter is not in the table */
     uint32_t generation;
 
-    const struct slotshare_connection connection = unpack_connection_names(counters, text);
+    const struct slotshare_connection connection = connection_names_unpack(counters, text);
     const struct pace_hold pace =
         find_pace_of_names(handle, self, &connection, counters->key, &match);
     if (pace.row == NULL || result_code_for_stale_counters(handle, counters) != SLOTSHARE_OK) {
@@ -449,7 +449,7 @@ static int try_acquire_removing_expired_overrides(slotshare *handle, struct thre
     for (;;) {
         waiter->refused = 0;
         const int result = try_acquire_under_current_limits(handle, self, counters, waiter, out);
-        if (result != SLOTSHARE_FULL || !segment_has_expired_override(&handle->segment)) {
+        if (result != SLOTSHARE_FULL || !reload_has_expired_override(&handle->segment)) {
             return result;
         }
         if (!reload_remove_expired_overrides(handle)) {

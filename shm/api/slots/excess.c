@@ -187,7 +187,7 @@ int slotshare_excess(slotshare *handle, slotshare_slot slot, uint64_t *deadline_
 
     /* Remove expired overrides first. On a single host they end the session, so all that is lent
      * would be in excess. */
-    if (segment_has_expired_override(segment)) {
+    if (reload_has_expired_override(segment)) {
         (void)reload_remove_expired_overrides(handle);
     }
 

@@ -136,7 +136,7 @@ bool hold_and_wait_keeps_rate(const struct segment *segment, uint32_t awaited, u
     uint32_t checks_left = has_name ? RESOLVED_MAX : 0;
     for (uint32_t next = 0; checks_left > 0 && next_open_connection(segment, &next, &open);) {
         if (!connection_holds_counter(&open, awaited) ||
-            !read_connection_names(segment, open.slot, text, &connection)) {
+            !connection_names_read(segment, open.slot, text, &connection)) {
             continue;
         }
         if (!rate_limit_counts_connection(segment, &connection, name)) {

@@ -244,7 +244,7 @@ COLD int waiter_wait(slotshare *handle, struct thread *self, const slotshare_cou
 
     waiter->position = waiter->refused;
     self->pass.owner = owner;
-    const uint32_t binding = waiter_round_robin_hash(handle, packed_binding_name(counters));
+    const uint32_t binding = waiter_round_robin_hash(handle, connection_names_binding(counters));
 
     /* relaxed: for the bridge, which counts waiters, for monitoring, and for a reaper */
     const uint64_t since = clock_boot();

@@ -78,7 +78,7 @@ unsigned smtp_prepaid_recipients(const slotshare_smtp *smtp) {
     const bool has_expired =
         clock_coarse() - smtp->prepaid_at > conf_padded_window_ms(CONF_SECONDS_STORED);
     if (smtp->prepaid == 0 || has_expired ||
-        !envelopes_share_limits(smtp->session.handle, LIMITS_OF_MESSAGE, &smtp->first,
+        !envelope_shares_limits(smtp->session.handle, LIMITS_OF_MESSAGE, &smtp->first,
                                 &smtp->mail)) {
         return 0;
     }

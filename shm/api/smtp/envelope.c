@@ -112,7 +112,7 @@ static uint64_t hash_limits(const slotshare *handle, enum envelope_limits which,
     return hash;
 }
 
-bool envelopes_share_limits(const slotshare *handle, enum envelope_limits which,
+bool envelope_shares_limits(const slotshare *handle, enum envelope_limits which,
                             const struct envelope *a, const struct envelope *b) {
     if (strcmp(a->identity, b->identity) == 0 && strcmp(a->domain, b->domain) == 0 &&
         strcmp(a->host, b->host) == 0) {

@@ -25,5 +25,5 @@ static inline struct slotshare_connection envelope_names(const struct envelope *
 enum envelope_limits { LIMITS_OF_CONNECTION, LIMITS_OF_MESSAGE };
 
 /** Return whether the same counters limit both. */
-bool envelopes_share_limits(const slotshare *handle, enum envelope_limits which,
+bool envelope_shares_limits(const slotshare *handle, enum envelope_limits which,
                             const struct envelope *a, const struct envelope *b);

@@ -121,7 +121,7 @@ static const char *find_reason_to_close(const slotshare_smtp *smtp, enum turn tu
     if (!may_use_slot(smtp, turn)) {
         return "this connection is above this host's share";
     }
-    if (!envelopes_share_limits(session->handle, LIMITS_OF_CONNECTION, &smtp->first, &smtp->mail)) {
+    if (!envelope_shares_limits(session->handle, LIMITS_OF_CONNECTION, &smtp->first, &smtp->mail)) {
         return "this message has other limits than its connection";
     }
     if (turn == TURN_OVER && others_wait_for_slot(&session->handle->segment, session->slot)) {

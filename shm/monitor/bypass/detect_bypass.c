@@ -84,12 +84,11 @@ static struct bypass_detector *create_detector(const char *name, const char *dir
     detector->later.further = &detector->further_ports;
     detector->connections.further = &detector->further_ports;
     detector->idle_ms = IDLE_MS;
-    bypass_detector_set_ignored_networks(detector, conf);
+    bypass_detector_configure(detector, conf);
     return detector;
 }
 
-void bypass_detector_set_ignored_networks(struct bypass_detector *detector,
-                                          const struct conf *conf) {
+void bypass_detector_configure(struct bypass_detector *detector, const struct conf *conf) {
     if (detector == NULL || conf == NULL) {
         return;
     }
@@ -125,7 +124,7 @@ static bool count_slots_of_segment(struct bypass_detector *detector, const char 
     if (code == SLOTSHARE_OK) {
         detector->slots += stat.slots_used;
         if (owners != NULL) {
-            slot_holders_read(owners, source.handle);
+            socket_owners_add_segment(owners, source.handle);
         }
     } else if (code != SLOTSHARE_ENOSEGMENT) { /* a segment that was just removed has no slots */
         (void)snprintf(detector->reason, sizeof detector->reason,
@@ -266,8 +265,7 @@ static json_t *idle_slots_json(const struct socket_match *match, int64_t count,
  * and `last_idle_count`. Return the number of connections without a slot. */
 static uint32_t compare_sockets_with_slots_per_process(struct bypass_detector *detector,
                                                        struct slot_owners *owners) {
-    const struct socket_match match =
-        match_connections_to_slot_holders(owners, &detector->connections);
+    const struct socket_match match = socket_owners_match(owners, &detector->connections);
 
     /* Connections that are not in the list can have slots, too. */
     const int64_t idle =

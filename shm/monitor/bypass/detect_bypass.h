@@ -57,8 +57,7 @@ struct bypass_detector *bypass_detector_start(const char *name, const char *dire
 
 /** Ignore connections to these networks from now on, as configured, and adopt the configured
  * time after which a slot is idle. Does nothing if the detector or `conf` is NULL. */
-void bypass_detector_set_ignored_networks(struct bypass_detector *detector,
-                                          const struct conf *conf);
+void bypass_detector_configure(struct bypass_detector *detector, const struct conf *conf);
 
 /** Return the latest result, as bypass_detect_once(). It is unknown if the detector is NULL. */
 json_t *bypass_detector_read(struct bypass_detector *detector);

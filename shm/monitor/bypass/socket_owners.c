@@ -158,7 +158,7 @@ static int visit_slot(const struct slotshare_slot_stat *slot, void *arg) {
     return VISIT_NEXT;
 }
 
-void slot_holders_read(struct slot_owners *owners, slotshare *handle) {
+void socket_owners_add_segment(struct slot_owners *owners, slotshare *handle) {
     owners->segment_start = owners->count;
     (void)slotshare_stat_owners(handle, visit_owner, owners);
     if (owners->count > owners->segment_start) {
@@ -416,8 +416,8 @@ static size_t group_connections(const struct connections *connections,
     return group_count;
 }
 
-struct socket_match match_connections_to_slot_holders(struct slot_owners *owners,
-                                                      struct connections *connections) {
+struct socket_match socket_owners_match(struct slot_owners *owners,
+                                        struct connections *connections) {
     struct socket_match out = {.bypassers = json_array(), .idle_owners = json_array()};
     if (owners->is_incomplete) {
         return out;

@@ -21,7 +21,7 @@ struct slot_owners {
 };
 
 /** Add the processes that hold slots in one segment. */
-void slot_holders_read(struct slot_owners *owners, slotshare *handle);
+void socket_owners_add_segment(struct slot_owners *owners, slotshare *handle);
 
 /** What the comparison has found. The caller must json_decref() both arrays. */
 struct socket_match {
@@ -35,5 +35,5 @@ struct socket_match {
 
 /** Match connections against slots. This reorders the connections, and sets their `pid`. It also
  * uses up the owners' slots, so call it only once for them. Without memory, it finds nothing. */
-struct socket_match match_connections_to_slot_holders(struct slot_owners *owners,
-                                                      struct connections *connections);
+struct socket_match socket_owners_match(struct slot_owners *owners,
+                                        struct connections *connections);

@@ -215,7 +215,7 @@ static void print_rows(FILE *out, const json_t *rows, bool tried_only) {
 }
 
 static void print_sentence(FILE *out, char *text) {
-    const int columns = terminal_width(out);
+    const int columns = text_terminal_width(out);
     text_wrap(out, text_make_printable(text), columns > 0 ? columns : UNWRAPPED_COLUMNS,
               /* first = */ 0, /* rest = */ 2);
 }
@@ -279,7 +279,7 @@ static void print_uncounted_hosts(FILE *out, const json_t *hosts) {
     fputs(": no mail server there reports its queue.", sentence);
     (void)fclose(sentence);
 
-    const int columns = terminal_width(out);
+    const int columns = text_terminal_width(out);
     text_wrap(out, text_make_printable(text), columns > 0 ? columns : LINE_COLUMNS, /* first = */ 0,
               /* rest = */ 0);
 }

@@ -93,7 +93,7 @@ static void print_word_wrapped(FILE *out, const char *label, const struct proble
 void tables_print_problem_list(FILE *out, const struct problem_list *problems) {
     static const char *const labels[] = {
         [PROBLEM_NOTE] = "note", [PROBLEM_WARNING] = "WARNING", [PROBLEM_CRITICAL] = "CRITICAL"};
-    const int columns = terminal_width(out);
+    const int columns = text_terminal_width(out);
     char text[PROBLEM_TEXT_MAX];
 
     for (size_t i = 0; i < problems->count; i++) {
@@ -107,7 +107,7 @@ void tables_print_problem_list(FILE *out, const struct problem_list *problems) {
 }
 
 bool tables_show_nodes(FILE *out, const struct snapshot *snapshot) {
-    const int columns = terminal_width(out);
+    const int columns = text_terminal_width(out);
     return print_view_as_table(out, snapshot, VIEW_NODES, columns > 0 ? columns : ANY_WIDTH);
 }
 

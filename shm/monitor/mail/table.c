@@ -521,9 +521,9 @@ const json_t *mail_table_find_row(const json_t *table, const char *counter) {
     mail_row_name(counter, name);
 
     const json_t *row =
-        find_entry_by_name(limits, counter_is_of_sender(counter) ? MAIL_ROW_OF_SENDERS : name);
+        field_find_by_name(limits, counter_is_of_sender(counter) ? MAIL_ROW_OF_SENDERS : name);
     remove_address(name);
-    return row != NULL ? row : find_entry_by_name(limits, name);
+    return row != NULL ? row : field_find_by_name(limits, name);
 }
 
 void mail_table_add_row_if_missing(json_t *table, slotshare *handle, const char *counter) {

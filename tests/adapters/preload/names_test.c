@@ -130,7 +130,7 @@ TEST(domains_whose_lookups_overlap) {
 
 TEST(a_repeated_answer_replaces_no_other) {
     learn_address("rare.example", 0xc000020a);
-    for (int i = 0; i < 2 * NAMES_FACTS; i++) {
+    for (int i = 0; i < 2 * DNS_CACHE_ROWS; i++) {
         learn_address("often.example", 0xc000020b);
     }
     expect(0xc000020a, "rare.example", "rare.example");

@@ -178,14 +178,14 @@ static void long_line(void **state) {
 static void rate(void **state) {
     (void)state;
     struct log_rate limit = {0};
-    assert_true(log_rate_limit_allows_event(&limit, 1000, 500));
-    assert_int_equal(limit.before, 0);
-    assert_false(log_rate_limit_allows_event(&limit, 1001, 500));
-    assert_false(log_rate_limit_allows_event(&limit, 1499, 500));
-    assert_true(log_rate_limit_allows_event(&limit, 1500, 500));
-    assert_int_equal(limit.before, 2);
-    assert_true(log_rate_limit_allows_event(&limit, 2000, 500));
-    assert_int_equal(limit.before, 0);
+    assert_true(log_rate_try_take_line(&limit, 1000, 500));
+    assert_int_equal(limit.omitted_before, 0);
+    assert_false(log_rate_try_take_line(&limit, 1001, 500));
+    assert_false(log_rate_try_take_line(&limit, 1499, 500));
+    assert_true(log_rate_try_take_line(&limit, 1500, 500));
+    assert_int_equal(limit.omitted_before, 2);
+    assert_true(log_rate_try_take_line(&limit, 2000, 500));
+    assert_int_equal(limit.omitted_before, 0);
 }
 
 static const json_t *field(const json_t *events, size_t i, const char *key) {

@@ -506,7 +506,7 @@ static void forgotten_probe(void **state) {
     assert_non_null(probe);
 
     const int fd = accept4(listener, NULL, NULL, SOCK_CLOEXEC);
-    assert_int_equal(send(fd, connection_publisher, CONNECTION_HEADER, MSG_NOSIGNAL),
+    assert_int_equal(send(fd, connection_publisher_greeting, CONNECTION_HEADER, MSG_NOSIGNAL),
                      CONNECTION_HEADER);
     assert_int_equal(poll(&(struct pollfd){.fd = fd, .events = POLLRDHUP}, 1, 30000), 1);
     net_probe_free(probe);

@@ -277,7 +277,7 @@ static uint32_t talk_turn(struct talk *talk, bool lost) {
         usage_receive(talk->older, 0, talk->now, &talk->message);
     }
     if (usage_member_state(talk->to, 0).incomplete) {
-        usage_schedule_full_resend(talk->from);
+        usage_request_early_sweep(talk->from);
     }
     usage_expire(talk->from, all, talk->now);
     usage_expire(talk->to, all, talk->now);

@@ -188,7 +188,7 @@ void host_networks_read(void);
 
 /** Is this address on the link of this interface, and is that a `bridge` or `veth` and no uplink?
  * Any thread may ask. */
-bool host_network_contains_address(uint32_t device, const union address *address);
+bool host_networks_contain_address(uint32_t device, const union address *address);
 
 /* ---- the firewall (nftables.c) ---- */
 

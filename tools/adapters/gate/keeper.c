@@ -83,7 +83,7 @@ static void remember_open_flow(const struct path *path) {
 /* Forget ended connections from the end of the list, until one is still open. Return false if
  * none is left. */
 static bool find_open_connection(void) {
-    while (open_count > 0 && !flow_is_alive(&open_flows[open_count - 1])) {
+    while (open_count > 0 && !wire_connection_is_alive(&open_flows[open_count - 1])) {
         open_count--;
     }
     return open_count > 0;
@@ -127,8 +127,8 @@ static bool fork_keeper(struct keeper *keeper, int kept, int listener, bool outl
         return pid > 0;
     }
 
-    redirect_stdio_to_null();
-    close_other_descriptors((const int[]){keeper->lifeline, kept, listener}, 3);
+    keeper_redirect_stdio_to_null();
+    keeper_close_other_descriptors((const int[]){keeper->lifeline, kept, listener}, 3);
     (void)keeper_wait_for_lifeline_close(keeper, /* timeout_ms = */ -1);
 
     if (outlives) {

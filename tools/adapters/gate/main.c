@@ -123,11 +123,11 @@ static int run_event_loop(void) {
         return EX_OSERR;
     }
 
-    gate_after_event = flows_check_invariants;
+    gate_after_event = invariants_check_flows;
     do {
         gate_handle_events(SWEEP_MS);
         flows_sweep();
-        flows_check_invariants();
+        invariants_check_flows();
         status_expire_old_notes();
     } while (gate_segment_maintain() && !must_leave_loop && !firewall_upkeep_has_failed());
 
@@ -163,7 +163,7 @@ static bool start_gate(enum gate_mode chosen) {
     (void)signal(SIGCHLD, SIG_IGN); /* no zombies, also after a restart */
 
     keeper_receive_previous_slots();
-    flows_probe_sock_diag();
+    local_socket_probe_kernel();
     signal_fd = signalfd(-1, &signals, SFD_CLOEXEC);
     if (!slot_owner_start() || !gate_watch_fd(signal_fd, EPOLLIN, &watcher)) {
         service_log("cannot start: %s", strerror(errno));
@@ -357,8 +357,9 @@ static bool can_forge_packets(void) {
  * relay, it was a relay before an upgrade, or it may not open a raw socket. */
 static enum gate_mode choose_direct_or_relay_mode(const struct gate_report *previous) {
     const char *variable = getenv(keep_relay_variable);
-    const bool was_kept_relay = previous->state != GATE_OFF && (previous->mode == GATE_UNTOLD ||
-                                                                previous->mode == GATE_RELAY_KEPT);
+    const bool was_kept_relay =
+        previous->state != GATE_OFF &&
+        (previous->mode == GATE_MODE_UNKNOWN || previous->mode == GATE_RELAY_KEPT);
     const bool keeps_relay = variable != NULL ? strcmp(variable, "1") == 0 : was_kept_relay;
 
     enum gate_mode chosen = GATE_RELAY;

@@ -608,7 +608,7 @@ static void check_open_connection(struct flow *flow, int64_t now) {
     if (relayed->client.is_reset) {
         reset_server_on_close(flow);
         flow_end(flow);
-    } else if (is_stopping && flow_is_idle(flow, now)) {
+    } else if (is_stopping && eviction_flow_is_idle(flow, now)) {
         (void)close_idle_connection(flow, GATE_ENDS);
     }
 }

@@ -60,11 +60,11 @@ static int find_next_older_entry(const struct dns_cache *cache, const char *key,
 
     for (;;) {
         (*age)++;
-        if (*age > NAMES_FACTS || *age > cache->count) {
+        if (*age > DNS_CACHE_ROWS || *age > cache->count) {
             return NO_ROW;
         }
 
-        const int row = (int)((cache->count - *age) % NAMES_FACTS);
+        const int row = (int)((cache->count - *age) % DNS_CACHE_ROWS);
         if (cache->hash[row] == hash && strcasecmp(cache->row[row].key, key) == 0) {
             return row;
         }
@@ -132,7 +132,7 @@ static void add_cache_entry(struct dns_cache *cache, const char *key, const stru
         }
 
         if (names_are_equal(&cache->row[row].names, names)) {
-            if (is_newest && age <= NAMES_FACTS / 2) {
+            if (is_newest && age <= DNS_CACHE_ROWS / 2) {
                 return;
             }
             cache->hash[row] = UNUSED_HASH;
@@ -141,8 +141,8 @@ static void add_cache_entry(struct dns_cache *cache, const char *key, const stru
     }
 
     /* The new entry replaces the oldest one. */
-    cache->row[cache->count % NAMES_FACTS] = entry;
-    cache->hash[cache->count++ % NAMES_FACTS] = hash_key(entry.key);
+    cache->row[cache->count % DNS_CACHE_ROWS] = entry;
+    cache->hash[cache->count++ % DNS_CACHE_ROWS] = hash_key(entry.key);
 }
 
 /* Is this the header of an answer to one question? */

@@ -13,8 +13,8 @@
 
 /** The number of entries in a cache. The default is enough for one process, because that looks
  * names up just before it connects. */
-#ifndef NAMES_FACTS
-#define NAMES_FACTS 512
+#ifndef DNS_CACHE_ROWS
+#define DNS_CACHE_ROWS 512
 #endif
 
 enum { NAME_BYTES = SLOTSHARE_DOMAIN_MAX + 1 };
@@ -27,14 +27,14 @@ struct names {
 
 /** The cache. It is initially zero, and the newest entries replace the oldest. */
 struct dns_cache {
-    uint64_t count;             /**< the number of entries that were ever added */
-    uint32_t hash[NAMES_FACTS]; /**< the hash of each row's key; 0: the row is not in use */
+    uint64_t count;                /**< the number of entries that were ever added */
+    uint32_t hash[DNS_CACHE_ROWS]; /**< the hash of each row's key; 0: the row is not in use */
     /** What a name or an address stands for: a host of an MX or SRV record, the target of a CNAME
      * record, or the address of a host. */
     struct dns_cache_entry {
         char key[NAME_BYTES];
         struct names names;
-    } row[NAMES_FACTS];
+    } row[DNS_CACHE_ROWS];
 };
 
 /** Find a DNS answer in data that came over UDP or TCP. This only looks at the header.

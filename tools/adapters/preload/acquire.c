@@ -92,7 +92,7 @@ static void describe_and_log_failure(const char *reason, int result, char out[RE
     const bool is_relative = reason[0] != '/' && strcspn(reason, "/") < strcspn(reason, ": ");
     (void)snprintf(out, REASON_BYTES, "%s%s", is_relative ? "/" : "", reason);
 
-    if (is_first_to_log("trouble")) {
+    if (claim_right_to_log("trouble")) {
         (void)snprintf(line, sizeof line, "%s; until this is fixed, mail is %s", out,
                        describe_effect_on_mail(result, settings.hold_if_missing != 0));
         log_line(line);
@@ -214,7 +214,7 @@ static void warn_if_host_has_no_name(const struct connection *connection) {
         return;
     }
 
-    if (is_first_to_log("address")) {
+    if (claim_right_to_log("address")) {
         (void)snprintf(text, sizeof text,
                        "%s connects to %s without looking up a name, so no limit for a name "
                        "applies: give the program the name of that host, or add [host \"%s\"]",

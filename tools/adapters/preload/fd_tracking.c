@@ -76,7 +76,7 @@ struct connection *connection_add(int fd, const struct names *names) {
     return connection;
 }
 
-bool connection_is_known(int fd) {
+bool connection_revalidate_fd(int fd) {
     const struct connection *connection = connection_of_fd(fd);
     if (connection == NULL) {
         return false;

@@ -79,14 +79,14 @@ void check_invariants(const struct service *service) {
         return;
     }
     if (service->client_count > CHECKED_MAX || service->holdings->leases > CHECKED_MAX ||
-        kumomta->limited_count > CHECKED_MAX) {
+        kumomta->name_entry_count > CHECKED_MAX) {
         return;
     }
 
     check_clients(service);
 
     unsigned with_slots = check_leases(service, service->leases);
-    for (size_t i = 0; i < NAME_HASHES && kumomta->limited_count > 0; i++) {
+    for (size_t i = 0; i < NAME_HASHES && kumomta->name_entry_count > 0; i++) {
         for (const struct name_entry *entry = kumomta->names[i]; entry != NULL;
              entry = entry->next) {
             with_slots += check_leases(service, entry->leases);

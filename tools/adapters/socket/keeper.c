@@ -50,7 +50,8 @@ static void run_keeper(struct service *service, int keep_fd,
 
     slotshare_queue_close(service->segment.queue);
     slotshare_close(service->segment.handle);
-    close_other_descriptors((const int[]){keep_fd, lifeline}, 2); /* clients must notice the end */
+    keeper_close_other_descriptors((const int[]){keep_fd, lifeline},
+                                   2); /* clients must notice the end */
 
     /* While the service runs, note when each connection first appears. */
     do {
@@ -63,7 +64,7 @@ static void run_keeper(struct service *service, int keep_fd,
         service_log("killed; its %u slots stay counted until their connections have ended",
                     holdings->leases);
     }
-    redirect_stdio_to_null();
+    keeper_redirect_stdio_to_null();
 
     /* If KumoMTA was connected, a further process answers it in place of the service. */
     if (holdings->redis_clients > 0 && fork() == 0) {
@@ -101,7 +102,7 @@ struct holdings *keeper_open(struct service *service) {
 
     const pid_t child = keeper_fork(&inherited_keeper);
     if (child == 0) {
-        redirect_stdio_to_null();
+        keeper_redirect_stdio_to_null();
         wait_until_connections_end(&candidates, &service->kumomta->outgoing_table);
         _exit(0);
     }

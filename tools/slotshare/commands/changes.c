@@ -109,7 +109,7 @@ static int run_changes(const struct command *self, int argc, char **argv) {
     const int64_t since =
         settings.hours > 0 ? time(NULL) - settings.hours * HOUR_S : start_of_day(YESTERDAY);
     bridge_client_init(&settings.client, self);
-    if (single_host_lacks_bridge(&settings.client)) {
+    if (print_if_single_host_lacks_bridge(&settings.client)) {
         return EX_UNAVAILABLE;
     }
 

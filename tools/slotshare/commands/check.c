@@ -265,7 +265,7 @@ static int run_check(const struct command *self, int argc, char **argv) {
         }
         warn_if_bindings_share_address(conf);
 
-        if (terminal_width(stdout) > 0) {
+        if (text_terminal_width(stdout) > 0) {
             print_brief_summary(conf);
         } else {
             print_config_summary(conf);

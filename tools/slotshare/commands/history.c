@@ -58,12 +58,13 @@ static const struct unit *table_of(const json_t *counter) {
     while (unit > units && !(is_valid && has_unit(&parts, unit))) {
         unit--;
     }
-    return terminal_width(stdout) > 0 ? unit : NULL;
+    return text_terminal_width(stdout) > 0 ? unit : NULL;
 }
 
 /* Return the width of the column of what was sent. On a terminal, it fits the longest heading. */
 static int sent_width(void) {
-    return terminal_width(stdout) > 0 ? (int)strlen(units[UNIT_CONNECTIONS].heading) : SENT_WIDTH;
+    return text_terminal_width(stdout) > 0 ? (int)strlen(units[UNIT_CONNECTIONS].heading)
+                                           : SENT_WIDTH;
 }
 
 /* A terminal gets other headings than a script, because people take SENT for messages, and REFUSED
@@ -77,7 +78,7 @@ static void print_history_headings(const struct unit *unit) {
 }
 
 static void print_legend(void) {
-    if (terminal_width(stdout) > 0) {
+    if (text_terminal_width(stdout) > 0) {
         print_wrapped(0, "A connection can carry many messages. DELAYS: how often slotshare made "
                          "this host wait. LONGEST: the wait of a process; mail can wait longer in "
                          "the queue.");
@@ -153,7 +154,7 @@ static void print_table(const json_t *counters, const struct unit *unit) {
 static void print_counters(const json_t *answer) {
     const json_t *counters = json_object_get(answer, "counters");
     print_summary(answer);
-    if (terminal_width(stdout) == 0) {
+    if (text_terminal_width(stdout) == 0) {
         print_table(counters, NULL);
         return;
     }
@@ -218,7 +219,7 @@ static int run_history(const struct command *self, int argc, char **argv) {
 
     const char *counter = first < argc ? argv[first] : "";
     bridge_client_init(&settings.client, self);
-    if (single_host_lacks_bridge(&settings.client)) {
+    if (print_if_single_host_lacks_bridge(&settings.client)) {
         return EX_UNAVAILABLE;
     }
 

@@ -349,7 +349,7 @@ static int change_members(const struct command *self, const struct settings *set
     const bool is_outdated = *field_text(bridge_status, "adopted") != '\0';
     const bool was_removed =
         bridge_status != NULL &&
-        find_entry_by_name(json_object_get(bridge_status, "members"), settings->name) == NULL;
+        field_find_by_name(json_object_get(bridge_status, "members"), settings->name) == NULL;
     if (status == EX_OK) {
         status = config_edit_open(&edit, self->program, path);
     }

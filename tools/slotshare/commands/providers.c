@@ -308,7 +308,7 @@ static bool uses_file_of_other_member(const struct command *self, const struct p
  * If the list is being switched on, a terminal only gets a summary, and the result is 0. */
 static unsigned print_plan(const struct plan *plan, bool switches_on) {
     unsigned changes = 0;
-    if (switches_on && terminal_width(stdout) > 0) {
+    if (switches_on && text_terminal_width(stdout) > 0) {
         print_connections_briefly(plan->new);
     } else {
         changes += print_limits_missing_from_other("- ", plan->old, plan->new);

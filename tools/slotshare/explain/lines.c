@@ -20,7 +20,7 @@ enum { TEXT_BYTES = 4096 }; /* a longer formatted text or command is cut off */
 
 /* Return the width of the terminal, or for other output a width that no line reaches. */
 static int columns_of(FILE *out) {
-    const int columns = terminal_width(out);
+    const int columns = text_terminal_width(out);
     return columns > 0 ? columns : INT_MAX / 2;
 }
 

@@ -211,7 +211,7 @@ static void print_connection_and_scopes(const struct findings *facts) {
 
 void explain_show(const struct findings *facts) {
     const struct slotshare_explanation *why = &facts->why;
-    if (terminal_width(stdout) > 0) {
+    if (text_terminal_width(stdout) > 0) {
         explain_show_answer(facts);
     } else {
         char *answer = explain_summary_line(facts);

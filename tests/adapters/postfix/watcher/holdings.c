@@ -37,7 +37,7 @@ static void check_names_of_slot(const struct job *job) {
     char text[SLOTSHARE_NAMES_MAX + 3];
     struct slotshare_connection names;
     if (!segment_config_depends_on_sender() &&
-        read_connection_names(&segment.handle->segment, job->slot, text, &names) &&
+        connection_names_read(&segment.handle->segment, job->slot, text, &names) &&
         strcmp(names.binding, job->slot_route.identity) != 0) {
         fail("exceeded: %s has passed its pace with a slot of %s", job->queue_id, names.binding);
     }

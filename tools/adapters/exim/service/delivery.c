@@ -54,7 +54,7 @@ void part_postpone_for_lack_of_slot(const struct request *request) {
     (void)snprintf(part->host, sizeof part->host, "%s", host);
 }
 
-struct host_notes *find_or_add_mx_host_state(const char *host) {
+struct host_notes *host_notes_of(const char *host) {
     static struct host_notes hosts[HOSTS];
     const uint64_t key = exim_hash(host, 0);
 

@@ -158,7 +158,7 @@ struct part *part_of(const struct request *request);
 void part_postpone_for_lack_of_slot(const struct request *request);
 
 /** Find the notes of a host, or begin new ones. */
-struct host_notes *find_or_add_mx_host_state(const char *host);
+struct host_notes *host_notes_of(const char *host);
 
 /** @return NULL: it is unknown, or has ended */
 struct exim_process *exim_find_process(const struct service *service, pid_t pid);
@@ -230,8 +230,8 @@ void host_errors_note_delivery(const struct facts *facts);
 
 /** Note the event msg:host:defer, after its reply was reported. If the outage is short, give the
  * host the short retry rule. @return whether the host gets that rule */
-bool host_errors_excuse(struct service *service, const struct facts *facts,
-                        struct transport *transport);
+bool host_errors_note_failure(struct service *service, const struct facts *facts,
+                              struct transport *transport);
 
 /* ---- vain_waits.c ---- */
 
@@ -244,12 +244,12 @@ bool vain_waits_cover(struct service *service, const struct request *request);
 /* ---- retry_rule.c ---- */
 
 /** Is a host or domain in `names`, for this reason? */
-bool parent_has_host_or_domain(const struct parent *parent, enum name_kind kind, const char *text);
+bool parent_has_name(const struct parent *parent, enum name_kind kind, const char *text);
 
 /** Add a host or domain to `names`, unless it is there. @param parent  NULL: do nothing */
-void parent_record_host_or_domain(struct parent *parent, enum name_kind kind, const char *text);
+void parent_record_name(struct parent *parent, enum name_kind kind, const char *text);
 
 void parent_free_names(struct parent *parent);
 
 /** Listen on the socket that is open to all users, unless that is done. A failure is logged. */
-void ensure_retry_rule_socket_listens(struct service *service);
+void retry_rule_listen(struct service *service);

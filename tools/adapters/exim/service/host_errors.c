@@ -49,8 +49,8 @@ void host_errors_note_delivery(const struct facts *facts) {
     notes->failing_since = 0;
 }
 
-bool host_errors_excuse(struct service *service, const struct facts *facts,
-                        struct transport *transport) {
+bool host_errors_note_failure(struct service *service, const struct facts *facts,
+                              struct transport *transport) {
     const struct request *request = &facts->request;
     struct parent *parent = find_parent_delivery_process(service, request);
     struct address_notes *notes = notes_of(facts);
@@ -78,6 +78,6 @@ bool host_errors_excuse(struct service *service, const struct facts *facts,
     if (is_first_error || reply_names_limit) {
         transport->step = TRANSPORT_HIDING_ERROR;
     }
-    parent_record_host_or_domain(parent, EXCUSED_HOST, request->to.host);
+    parent_record_name(parent, EXCUSED_HOST, request->to.host);
     return true;
 }

@@ -54,7 +54,7 @@ struct part *part_in_delivery(const struct request *request, pid_t parent) {
 /* Drop the alias unless it is known to belong to this host. The parent has no $transport_name, so
  * only a transport can find that out. */
 static void drop_alias_of_other_host(struct request *request) {
-    if (request->alias != NULL && !find_or_add_mx_host_state(request->to.host)->has_alias) {
+    if (request->alias != NULL && !host_notes_of(request->to.host)->has_alias) {
         request->alias = NULL;
     }
 }
@@ -161,7 +161,7 @@ static void on_slot_reservation_failed(struct service *service, struct client *c
 
     if (result_defers_mail(request, result)) {
         part_postpone_for_lack_of_slot(request);
-        parent_record_host_or_domain(parent, POSTPONED_HOST, request->to.host);
+        parent_record_name(parent, POSTPONED_HOST, request->to.host);
     }
     leave_in_queue(service, client, result);
 }
@@ -175,7 +175,7 @@ static void on_slot_reservation_failed(struct service *service, struct client *c
  * Other mail of a sender at its limit gets no probe. It would be refused in the transport, which
  * holds up other senders. */
 static bool needs_probe(struct service *service, const struct request *request) {
-    const bool has_failed = find_or_add_mx_host_state(request->to.host)->has_failed;
+    const bool has_failed = host_notes_of(request->to.host)->has_failed;
     const bool has_refund = receipts_await_retry(exim_hash(request->message, 0));
     struct slotshare_explanation why;
     struct limits_view limits;

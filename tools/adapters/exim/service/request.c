@@ -183,7 +183,7 @@ static void answer_settings_check(struct service *service, struct client *client
         client_append(client, "no the setting '%.200s' is invalid: see docs/mta/exim.md\n",
                       invalid_word);
     } else {
-        ensure_retry_rule_socket_listens(service);
+        retry_rule_listen(service);
         client_append(client, "ok stuck=%" PRId64 "\n", backlog_stuck_s(service));
     }
 }
@@ -228,13 +228,13 @@ static bool refuses_only_some(const struct service *service, const struct client
 static void note_host_error(struct service *service, const struct facts *facts,
                             struct exim_process *process) {
     if (process != NULL) {
-        const bool is_excused = host_errors_excuse(service, facts, &process->transport);
+        const bool is_excused = host_errors_note_failure(service, facts, &process->transport);
         if (is_excused) {
             return;
         }
     }
 
-    struct host_notes *notes = find_or_add_mx_host_state(facts->request.to.host);
+    struct host_notes *notes = host_notes_of(facts->request.to.host);
     notes->has_failed = true;
     notes->cached.used_at = service_clock();
 }
@@ -327,7 +327,7 @@ static void dispatch_delivery_event(struct service *service, struct client *clie
     }
 
     if (strcmp(facts->event, "routed") == 0) {
-        ensure_retry_rule_socket_listens(service);
+        retry_rule_listen(service);
         exim_answer_after_routing(service, client, facts, &process->exim->parent);
     } else if (strcmp(facts->event, "host") == 0) {
         /* This counts as a delivery even if Exim skips the host, because it is down. */

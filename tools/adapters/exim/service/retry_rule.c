@@ -30,7 +30,7 @@ struct name {
     char text[HOST_BYTES];
 };
 
-bool parent_has_host_or_domain(const struct parent *parent, enum name_kind kind, const char *text) {
+bool parent_has_name(const struct parent *parent, enum name_kind kind, const char *text) {
     for (const struct name *name = parent->names; name != NULL; name = name->next) {
         if (name->kind == kind && strcmp(name->text, empty_if_null(text)) == 0) {
             return true;
@@ -39,8 +39,8 @@ bool parent_has_host_or_domain(const struct parent *parent, enum name_kind kind,
     return false;
 }
 
-void parent_record_host_or_domain(struct parent *parent, enum name_kind kind, const char *text) {
-    if (parent == NULL || parent_has_host_or_domain(parent, kind, text)) {
+void parent_record_name(struct parent *parent, enum name_kind kind, const char *text) {
+    if (parent == NULL || parent_has_name(parent, kind, text)) {
         return;
     }
 
@@ -84,7 +84,7 @@ static bool write_retry_rule_pattern(const struct parent *parent, FILE *out) {
         if (name->kind == POSTPONED_HOST) {
             /* If this host has deferred the content of another batch, the next delivery of this
              * message would skip the host (retry.c:244). */
-            if (is_plain_name(name->text) && !find_or_add_mx_host_state(name->text)->has_failed) {
+            if (is_plain_name(name->text) && !host_notes_of(name->text)->has_failed) {
                 (void)fprintf(out, "*@%s : ", name->text);
             }
         } else if (!is_plain_name(name->text)) {
@@ -135,7 +135,7 @@ void exim_answer_retry_rule_query(struct service *service) {
 }
 
 /* Only hosts with Exim need this socket, so the first delivery opens it. */
-void ensure_retry_rule_socket_listens(struct service *service) {
+void retry_rule_listen(struct service *service) {
     enum { RETRY_MS = 10000, DIRECTORY_MODE = 0755, SOCKET_MODE = 0666 };
     static int64_t retry_at;
     char path[PATH_MAX];

@@ -179,7 +179,7 @@ void starts_note_failure(struct service *service, const struct client *client) {
     const struct request *request = &client->request;
     const char *host = empty_if_null(request->to.host);
     const struct parent *parent = find_parent_delivery_process(service, request);
-    if (parent == NULL || !parent_has_host_or_domain(parent, EXCUSED_HOST, host)) {
+    if (parent == NULL || !parent_has_name(parent, EXCUSED_HOST, host)) {
         return;
     }
 

@@ -43,7 +43,7 @@ static int64_t renewed_until[ADDRESSES];
  * (grouping.h). It is recorded without a name, which makes the rule match all. */
 static void record_refused_domains(struct parent *parent, const struct request *request) {
     const char *domain = grouping_has_leader(request) ? NULL : request->to.domain;
-    parent_record_host_or_domain(parent, REFUSED_DOMAIN, domain);
+    parent_record_name(parent, REFUSED_DOMAIN, domain);
 }
 
 /* Refuse the transport this host and all further ones, and record the host and the domain for the
@@ -59,7 +59,7 @@ static void mark_host_refused(struct service *service, const struct request *req
         part->stopped_host = part->probe.host;
     }
 
-    parent_record_host_or_domain(parent, REFUSED_HOST, request->to.host);
+    parent_record_name(parent, REFUSED_HOST, request->to.host);
     record_refused_domains(parent, request);
     if (parent != NULL && parent->is_in_fallback) { /* Exim has regrouped the addresses */
         parent->is_incomplete = true;
@@ -159,7 +159,7 @@ static bool has_renewed_retry_record(uint64_t address) {
 static bool may_be_refused_for_other_batch(const struct parent *parent,
                                            const struct request *request) {
     return parent == NULL || parent->is_incomplete ||
-           parent_has_host_or_domain(parent, REFUSED_HOST, request->to.host);
+           parent_has_name(parent, REFUSED_HOST, request->to.host);
 }
 
 /* Answer Exim's option retry_include_ip_address. Exim expands it before it tries or skips an
@@ -290,7 +290,7 @@ static void note_connection_attempt(struct service *service, struct client *clie
                                     const struct facts *facts, struct transport *transport) {
     const struct request *request = &client->request;
 
-    struct host_notes *notes = find_or_add_mx_host_state(request->to.host);
+    struct host_notes *notes = host_notes_of(request->to.host);
     notes->has_failed = false;
     notes->has_alias = request->alias != NULL;
     notes->cached.used_at = notes->has_alias ? service_clock() : HOST_NOTES_PLAIN;

@@ -75,7 +75,7 @@ int gate_open_file(const char *ending) {
     char path[PATH_MAX];
     gate_file_path(ending, path);
 
-    const int fd = open_or_recreate_owned_file(path, S_IRUSR | S_IWUSR);
+    const int fd = report_open_owned_file(path, S_IRUSR | S_IWUSR);
     if (fd < 0) {
         service_log("%s: %s; the gate needs to write to the directory of the segment", path,
                     strerror(errno));

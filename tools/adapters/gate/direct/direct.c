@@ -41,11 +41,11 @@ static void answer_self_test_packet(struct queued *queued) {
     const struct flow flow =
         flow_init_for_network_path(&(struct path){.tuple = *tuple, .outer = tuple->from});
 
-    packet_drop(&queued->ticket);
+    packet_queue_drop(&queued->ticket);
     self_test.is_queued = true;
 
     const bool is_refused =
-        refuse_syn(&flow, queued->packet.seq, "this address is for the gate's self-test");
+        ending_refuse_syn(&flow, queued->packet.seq, "this address is for the gate's self-test");
     self_test.error = is_refused ? 0 : errno;
 }
 
@@ -55,11 +55,11 @@ static void answer_self_test_packet(struct queued *queued) {
  * there is no flow, or if it still waits for a slot. */
 static struct flow *find_admitted_flow(const struct packet *packet, bool *is_reply) {
     const struct tuple reverse = tuple_reverse(&packet->tuple);
-    struct flow *flow = flow_find(&packet->tuple);
+    struct flow *flow = wire_find_flow(&packet->tuple);
 
     *is_reply = flow == NULL;
     if (flow == NULL) {
-        flow = flow_find(&reverse);
+        flow = wire_find_flow(&reverse);
     }
 
     if (flow == NULL || flow->stage == FLOW_WAITING) {
@@ -103,7 +103,7 @@ static void on_logged_packet(uint8_t *bytes, size_t size, const char *prefix) {
     } else {
         struct flow *flow = find_admitted_flow(&packet, &is_reply);
         if (flow != NULL) {
-            track_packet_of_admitted_flow(flow, &packet, is_reply);
+            watch_track_packet(flow, &packet, is_reply);
         }
     }
 }
@@ -119,17 +119,17 @@ static void inspect_packet(struct queued *queued) {
     bool is_reply;
     struct flow *flow = find_admitted_flow(&queued->packet, &is_reply);
     if (flow == NULL) {
-        packet_accept(&queued->ticket, NULL);
+        packet_queue_accept(&queued->ticket, NULL);
         return;
     }
-    if (flow->stage >= FLOW_LEAVING && handle_packet_of_closing_flow(flow, queued, is_reply)) {
+    if (flow->stage >= FLOW_LEAVING && ending_handle_packet(flow, queued, is_reply)) {
         return;
     }
 
     if (flow->wire->inspection == NULL) {
-        packet_accept(&queued->ticket, NULL);
+        packet_queue_accept(&queued->ticket, NULL);
     } else {
-        inspect_packet_for_messages(flow, queued, is_reply);
+        inspection_handle_packet(flow, queued, is_reply);
         /* Data that was held or dropped has not been sent. */
         if (!is_reply && queued->packet.data_size > 0) {
             flow->wire->is_answered = false;
@@ -137,7 +137,7 @@ static void inspect_packet(struct queued *queued) {
             return;
         }
     }
-    track_packet_of_admitted_flow(flow, &queued->packet, is_reply);
+    watch_track_packet(flow, &queued->packet, is_reply);
 }
 
 static void on_queued_packet(struct queued *queued) {
@@ -179,17 +179,17 @@ static void check_flow(struct flow *flow, int64_t now) {
     if (flow->stage == FLOW_WAITING) {
         syn_check_waiting_flow_if_due(flow, now);
     } else {
-        check_admitted_flow_if_due(flow, now);
+        watch_check_flow_if_due(flow, now);
     }
     if (flow->stage == FLOW_OPEN) {
-        continue_inspection(flow);
+        inspection_continue(flow);
     }
 }
 
 static void abort_flow(struct flow *flow, const char *reason) {
     /* A connecting flow yields the slot of a full limit by itself: see watch.c. */
     if (flow->stage != FLOW_CONNECTING) {
-        flow_reset(flow, reason, /* with_reply = */ false);
+        ending_cut(flow, reason, /* with_reply = */ false);
     }
 }
 
@@ -208,7 +208,7 @@ static void restore_flow(struct flow *flow) {
         flow->claim = CLAIM_MISSING;
     }
 
-    if (flow_is_alive(&flow->path) || flow->payment == PAYMENT_OWED) {
+    if (wire_connection_is_alive(&flow->path) || flow->payment == PAYMENT_OWED) {
         return;
     }
     /* The last reply of a leaving flow needs the gate, even if the receiver has closed by now. */
@@ -273,13 +273,13 @@ static bool take_over_previous_gate_flows(int kept) {
 static void adopt_unknown_connection(const struct tracked *entry) {
     struct local_socket socket;
 
-    if (!conntrack_entry_is_open(entry) || flow_find(&entry->tuple) != NULL) {
+    if (!conntrack_entry_is_open(entry) || wire_find_flow(&entry->tuple) != NULL) {
         return;
     }
 
     struct path path = {
         .tuple = entry->tuple, .outer = entry->outer, .zone = entry->zone, .is_local = true};
-    path.is_local = flow_query_local_socket(&path, &socket) && socket.state != 0;
+    path.is_local = local_socket_query(&path, &socket) && socket.state != 0;
 
     struct flow initial = flow_init_for_network_path(&path);
     initial.stage = FLOW_OPEN;
@@ -392,7 +392,7 @@ static void stop_direct_mode(bool is_off) {
     read_logged_packets(NULL, 0);
     cds_list_for_each_entry(flow, &flows, place) {
         if (is_off) {
-            flow_accept_held_packet(flow, /* is_edited = */ false);
+            wire_accept_held_packet(flow, /* is_edited = */ false);
         } else if (flow->wire->row != 0 && flow->stage != FLOW_GONE) {
             flow_store_write(flow);
         }
@@ -404,14 +404,14 @@ const struct mode direct_mode = {.start = start_direct_mode,
                                  .check_path = adopt_connections_and_test,
                                  .stop = stop_direct_mode,
                                  .part_size = sizeof(struct wire),
-                                 .named = pair_happy_eyeballs_attempts,
-                                 .standing = classify_happy_eyeballs_attempt,
+                                 .named = fallback_pair_attempts,
+                                 .standing = fallback_standing,
                                  .still_waits = syn_sender_still_waits,
                                  .admitted = syn_pass_admitted_flow,
-                                 .refuse = refuse_unless_other_attempt_runs,
+                                 .refuse = fallback_refuse_or_put_off,
                                  .save = flow_store_write,
                                  .check = check_flow,
-                                 .phase = observed_smtp_phase_of_flow,
-                                 .close_idle = flow_half_close,
+                                 .phase = watch_smtp_phase,
+                                 .close_idle = ending_half_close,
                                  .cut = abort_flow,
                                  .ended = wire_remove_flow};

@@ -21,7 +21,7 @@
 #include "tools/adapters/gate/direct/wire.h"
 
 static void forge_packet_to_receiver(const struct flow *flow, struct tcp_fields fields) {
-    if (!packet_send(&flow->path.tuple, flow->path.zone, flow->path.route, &fields)) {
+    if (!packet_queue_send_forged(&flow->path.tuple, flow->path.zone, flow->path.route, &fields)) {
         service_warn("cannot end a connection to %s: %s; the firewall must accept the output of "
                      "established connections",
                      flow->names.host, strerror(errno));
@@ -35,18 +35,19 @@ static void forge_packet_to_program(const struct flow *flow, struct tcp_fields f
     struct tracked entry;
     const bool is_tracked = conntrack_find(&flow->path.tuple, flow->path.zone, &entry);
 
-    (void)packet_send(&reply, is_tracked ? entry.reply_zone : 0, (struct route){0}, &fields);
+    (void)packet_queue_send_forged(&reply, is_tracked ? entry.reply_zone : 0, (struct route){0},
+                                   &fields);
 }
 
 /* If the kernel does not take an edited packet, forge others that carry the same. */
-void flow_accept_edited_packet(const struct flow *flow, struct ticket *ticket,
-                               const struct packet *edited, bool is_reply) {
+void ending_accept_edited_packet(const struct flow *flow, struct ticket *ticket,
+                                 const struct packet *edited, bool is_reply) {
     if (packet_queue_can_edit()) {
-        packet_accept(ticket, edited);
+        packet_queue_accept(ticket, edited);
         return;
     }
 
-    packet_drop(ticket);
+    packet_queue_drop(ticket);
     uint32_t offset = 0;
     do {
         const uint32_t left = edited->data_size - offset;
@@ -67,7 +68,7 @@ void flow_accept_edited_packet(const struct flow *flow, struct ticket *ticket,
 
 /* ---- refusing ---- */
 
-bool refuse_syn(const struct flow *flow, uint32_t isn, const char *reason) {
+bool ending_refuse_syn(const struct flow *flow, uint32_t isn, const char *reason) {
     const struct tuple reply = tuple_reverse(&flow->path.tuple);
     char text[PACKET_TEXT_MAX];
 
@@ -82,13 +83,13 @@ bool refuse_syn(const struct flow *flow, uint32_t isn, const char *reason) {
     if (!conntrack_add_entry_for_refusal(&flow->path.tuple, flow->path.zone)) {
         return false;
     }
-    return packet_send(&reply, flow->path.zone, (struct route){0}, &answer) &&
-           packet_send(&reply, flow->path.zone, (struct route){0}, &refusal);
+    return packet_queue_send_forged(&reply, flow->path.zone, (struct route){0}, &answer) &&
+           packet_queue_send_forged(&reply, flow->path.zone, (struct route){0}, &refusal);
 }
 
-void refuse_syn_and_log(const struct flow *flow, uint32_t isn, const char *reason) {
+void ending_refuse_syn_and_log(const struct flow *flow, uint32_t isn, const char *reason) {
     flow_log_end(flow, reason);
-    if (!refuse_syn(flow, isn, reason)) {
+    if (!ending_refuse_syn(flow, isn, reason)) {
         service_log("cannot send a 421 for %s, so the program waits in connect(): %s",
                     flow->names.host, strerror(errno));
     }
@@ -103,9 +104,9 @@ static void send_fin(const struct flow *flow) {
 }
 
 /* The log shows only packets with PSH, so ask a local socket whether it has more to send. */
-bool flow_half_close(struct flow *flow, const char *reason) {
+bool ending_half_close(struct flow *flow, const char *reason) {
     struct local_socket socket;
-    if (flow_query_local_socket(&flow->path, &socket) && socket.unacked > 0) {
+    if (local_socket_query(&flow->path, &socket) && socket.unacked > 0) {
         return false;
     }
 
@@ -115,7 +116,7 @@ bool flow_half_close(struct flow *flow, const char *reason) {
     flow->wire->check_at = flow->since + CHECK_MS;
 
     flow_store_write(flow);
-    flow_set_conntrack_labels(flow);
+    wire_set_labels(flow);
     send_fin(flow);
     return true;
 }
@@ -123,10 +124,10 @@ bool flow_half_close(struct flow *flow, const char *reason) {
 static void cancel_half_close(struct flow *flow) {
     flow_set_stage(flow, FLOW_OPEN);
     conntrack_set_established(&flow->path.tuple, flow->path.zone);
-    flow_set_conntrack_labels(flow);
+    wire_set_labels(flow);
 }
 
-void continue_half_close(struct flow *flow, int64_t now) {
+void ending_continue_half_close(struct flow *flow, int64_t now) {
     enum {
         FIN_MS = 3000,    /* for so long, a FIN without an acknowledgement is repeated */
         SPARED_MS = 30000 /* then the flow is open again, and is not evicted for so long */
@@ -153,9 +154,9 @@ static void accept_with_new_seq_ack(const struct flow *flow, struct queued *queu
                                     uint32_t seq, uint32_t ack) {
     if (packet_is_editable(&queued->packet)) {
         packet_set_seq_and_ack(&queued->packet, seq, ack);
-        flow_accept_edited_packet(flow, &queued->ticket, &queued->packet, is_reply);
+        ending_accept_edited_packet(flow, &queued->ticket, &queued->packet, is_reply);
     } else {
-        packet_accept(&queued->ticket, NULL);
+        packet_queue_accept(&queued->ticket, NULL);
     }
 }
 
@@ -171,9 +172,9 @@ static bool handle_reply_after_fin(struct flow *flow, struct queued *queued) {
     const uint32_t next = packet.seq + packet.data_size + fin_length;
 
     if (packet.ack != wire->acked + 1) {
-        /* It was sent before the FIN arrived, or is from flow_accept_edited_packet(). */
+        /* It was sent before the FIN arrived, or is from ending_accept_edited_packet(). */
         if (!seq_after(packet.ack, wire->acked) && (!has_fin || packet.is_forged)) {
-            packet_accept(&queued->ticket, NULL);
+            packet_queue_accept(&queued->ticket, NULL);
             return true;
         }
 
@@ -207,20 +208,20 @@ static bool handle_program_packet_after_fin(struct flow *flow, struct queued *qu
     const struct packet packet = queued->packet;
 
     if (packet.is_forged) {
-        packet_accept(&queued->ticket, NULL);
+        packet_queue_accept(&queued->ticket, NULL);
         return true;
     }
     if ((packet.flags & FLAG_FIN) != 0 && packet.seq + packet.data_size == wire->acked) {
         flow_set_stage(flow, FLOW_OPEN); /* the program's own FIN has the number of the gate's */
         flow->ends_at = wire->fin == FIN_OF_RECEIVER ? clock_ms() : 0;
-        flow_set_conntrack_labels(flow);
+        wire_set_labels(flow);
         return false;
     }
 
     const bool acknowledges_receivers_fin =
         wire->fin == FIN_OF_RECEIVER && packet.ack == wire->received;
     if (packet.data_size > 0 || (packet.flags & FLAG_FIN) != 0) {
-        packet_drop(&queued->ticket);
+        packet_queue_drop(&queued->ticket);
         if (wire->forged == FORGED_FIN_ACKED) { /* it may also acknowledge a reply */
             forge_packet_to_receiver(
                 flow,
@@ -250,7 +251,7 @@ static uint32_t seq_expected_by_receiver(const struct flow *flow) {
     return wire->forged == FORGED_FIN_ACKED ? wire->acked + 1 : wire->acked;
 }
 
-void flow_reset(struct flow *flow, const char *reason, bool with_reply) {
+void ending_cut(struct flow *flow, const char *reason, bool with_reply) {
     struct wire *wire = flow->wire;
     const struct packet *held = &wire->held.packet;
     const uint32_t written = held->bytes != NULL ? held->seq + held->data_size : wire->sent;
@@ -260,11 +261,11 @@ void flow_reset(struct flow *flow, const char *reason, bool with_reply) {
     flow_log_end(flow, reason);
     flow_format_421(text, flow, "4.4.2", reason);
 
-    flow_drop_held_packet(flow);
+    wire_drop_held_packet(flow);
     flow_set_stage(flow, FLOW_CUT);
     flow->ends_at = flow->since + CLOSE_MS;
     wire->forged = with_reply ? FORGED_421 : FORGED_RESET;
-    flow_set_conntrack_labels(flow);
+    wire_set_labels(flow);
 
     /* The reset must come first. The 421 acknowledges the held command, and after that, conntrack
      * of Linux 5.10 would take the reset for too old, and not apply NAT to it. */
@@ -286,12 +287,12 @@ static void handle_packet_of_cut_flow(const struct flow *flow, struct queued *qu
     const struct tcp_fields reset = {.flags = FLAG_RST, .seq = queued->packet.ack};
     if (is_reply) {
         const bool is_forged = queued->packet.is_forged;
-        packet_accept(&queued->ticket, NULL); /* it may be the reply to a message */
+        packet_queue_accept(&queued->ticket, NULL); /* it may be the reply to a message */
         if (!is_forged) {
             forge_packet_to_receiver(flow, reset);
         }
     } else {
-        packet_drop(&queued->ticket);
+        packet_queue_drop(&queued->ticket);
         /* A reset would overtake the 421. */
         if (queued->packet.data_size > 0 && flow->wire->forged != FORGED_421) {
             forge_packet_to_program(flow, reset);
@@ -299,7 +300,7 @@ static void handle_packet_of_cut_flow(const struct flow *flow, struct queued *qu
     }
 }
 
-bool handle_packet_of_closing_flow(struct flow *flow, struct queued *queued, bool is_reply) {
+bool ending_handle_packet(struct flow *flow, struct queued *queued, bool is_reply) {
     if (flow->stage == FLOW_CUT) {
         handle_packet_of_cut_flow(flow, queued, is_reply);
         return true;

@@ -58,7 +58,7 @@ static bool goes_to_silent_address(const struct flow *flow) {
     return was_silent_within(flow, SILENT_MS);
 }
 
-void note_unanswered_syn(const struct flow *flow) {
+void fallback_note_unanswered_syn(const struct flow *flow) {
     const union address *to = &flow->path.tuple.to;
     const int64_t now = clock_ms();
 
@@ -67,7 +67,7 @@ void note_unanswered_syn(const struct flow *flow) {
     }
 }
 
-void note_answered_syn(const struct flow *flow) {
+void fallback_note_answered_syn(const struct flow *flow) {
     if (was_silent_within(flow, SUSPECT_MS)) {
         find_silent_address_entry(&flow->path.tuple.to)->noted_at = 0;
     }
@@ -151,7 +151,7 @@ static bool can_be_paired_with_fallback(const struct flow *first) {
 static uint32_t find_socket_inode(struct flow *flow) {
     struct local_socket socket;
 
-    if (flow->wire->attempt.inode == 0 && flow_query_local_socket(&flow->path, &socket)) {
+    if (flow->wire->attempt.inode == 0 && local_socket_query(&flow->path, &socket)) {
         flow->wire->attempt.inode = socket.inode;
     }
     return flow->wire->attempt.inode;
@@ -172,13 +172,13 @@ static int choose_first_attempt(struct flow *flow, struct flow *const *firsts, i
     for (int i = 0; i < count; i++) {
         inodes[i] = find_socket_inode(firsts[i]);
     }
-    if (!flow_query_local_socket(&flow->path, &socket) || socket.inode == 0) {
+    if (!local_socket_query(&flow->path, &socket) || socket.inode == 0) {
         return -1;
     }
     return slot_owner_find_socket_of_same_process(socket.inode, socket.user, inodes);
 }
 
-void pair_happy_eyeballs_attempts(struct flow *flow) {
+void fallback_pair_attempts(struct flow *flow) {
     struct flow *firsts[SIBLINGS_MAX];
 
     last_began_at[is_ipv6(flow)] = clock_ms();
@@ -204,7 +204,7 @@ static const struct flow *find_first_attempt(const struct flow *flow) {
         return NULL;
     }
 
-    const struct flow *first = flow_find(&flow->wire->attempt.first);
+    const struct flow *first = wire_find_flow(&flow->wire->attempt.first);
     if (first == NULL || first->wire->attempt.role != ATTEMPT_FIRST ||
         goes_to_silent_address(first)) {
         return NULL;
@@ -225,7 +225,7 @@ static bool is_about_to_be_refused(const struct flow *first) {
     return left_ms <= MIN(half_ms, LAST_RESORT_MS);
 }
 
-enum standing classify_happy_eyeballs_attempt(const struct flow *flow) {
+enum standing fallback_standing(const struct flow *flow) {
     const struct flow *first = find_first_attempt(flow);
     const bool is_unqueued_fallback = first != NULL && flow->claim == CLAIM_MISSING;
 
@@ -246,7 +246,7 @@ static bool flow_awaits_syn_ack(const struct flow *flow) {
 /* A 421 completes connect(), so the program would give up its other attempts. Putting the 421
  * off loses no mail, so an earlier attempt that awaits its SYN-ACK is reason enough, even if it
  * may be another program's. */
-void refuse_unless_other_attempt_runs(struct flow *flow, const char *reason) {
+void fallback_refuse_or_put_off(struct flow *flow, const char *reason) {
     struct flow *earlier[SIBLINGS_MAX];
     const struct flow *first = find_first_attempt(flow);
 
@@ -262,5 +262,5 @@ void refuse_unless_other_attempt_runs(struct flow *flow, const char *reason) {
     }
 
     flow_end(flow);
-    refuse_syn_and_log(flow, flow->wire->isn, reason);
+    ending_refuse_syn_and_log(flow, flow->wire->isn, reason);
 }

@@ -40,7 +40,7 @@ static void begin_inspection(struct flow *flow, bool is_new) {
     }
 }
 
-void start_or_stop_message_counting(struct flow *flow, bool is_new) {
+void inspection_start_or_stop(struct flow *flow, bool is_new) {
     struct wire *wire = flow->wire;
     const bool is_needed = flow->counts != COUNTS_CONNECTIONS && flow->claim == CLAIM_HELD &&
                            wire->talk != SMTP_UNKNOWN;
@@ -51,7 +51,7 @@ void start_or_stop_message_counting(struct flow *flow, bool is_new) {
             begin_inspection(flow, is_new);
         }
     } else if (!is_needed && wire->inspection != NULL) {
-        flow_accept_held_packet(flow, /* is_edited = */ false);
+        wire_accept_held_packet(flow, /* is_edited = */ false);
         free(wire->inspection);
         wire->inspection = NULL;
     }
@@ -84,7 +84,7 @@ static void note_new_commands(struct flow *flow, struct wire *wire,
                               const struct smtp_tracker *smtp) {
     flow->paused_at = 0;
     flow->reports = 0;
-    wire_set_smtp_busy_guess(wire, smtp_tracker_is_in_transaction(smtp));
+    wire_guess_in_message(wire, smtp_tracker_is_in_transaction(smtp));
     wire->is_answered = false; /* also if a reply has come while the packet was held */
     flow->active_at = clock_ms();
 }
@@ -116,7 +116,7 @@ static void forward_admitted_smtp_commands(struct flow *flow) {
     if (admitted == 0 && result != SLOTSHARE_OK) {
         const char *reason = counting_delay_smtp_command(flow, smtp, result);
         if (reason != NULL) {
-            flow_reset(flow, reason, /* with_reply = */ true);
+            ending_cut(flow, reason, /* with_reply = */ true);
         }
         return;
     }
@@ -139,9 +139,9 @@ static void forward_admitted_smtp_commands(struct flow *flow) {
     }
 
     if (is_shortened) {
-        flow_accept_edited_packet(flow, &wire->held.ticket, packet, /* is_reply = */ false);
+        ending_accept_edited_packet(flow, &wire->held.ticket, packet, /* is_reply = */ false);
     }
-    flow_accept_held_packet(flow, /* is_edited = */ false);
+    wire_accept_held_packet(flow, /* is_edited = */ false);
 }
 
 static void track_reply_packet(struct inspection *inspection, const struct packet *packet) {
@@ -175,8 +175,8 @@ static void stop_inspecting_if_opaque(struct flow *flow) {
 
     wire->talk = SMTP_UNKNOWN;
     flow->is_dirty = true;
-    start_or_stop_message_counting(flow, /* is_new = */ false);
-    flow_set_conntrack_labels(flow);
+    inspection_start_or_stop(flow, /* is_new = */ false);
+    wire_set_labels(flow);
     counting_note_stream_is_opaque(flow);
 }
 
@@ -190,7 +190,7 @@ static void skip_unseen_data(struct flow *flow, uint32_t next) {
         smtp_tracker_begin_mid_session(&inspection->smtp);
     }
     inspection->passed_seq = next;
-    flow_drop_held_packet(flow);
+    wire_drop_held_packet(flow);
 }
 
 static void track_program_sequence(struct flow *flow, const struct packet *packet) {
@@ -225,7 +225,7 @@ static void inspect_reply_packet(struct flow *flow, struct queued *queued) {
         skip_unseen_data(flow, packet->ack);
     }
     track_reply_packet(inspection, packet);
-    packet_accept(&queued->ticket, NULL);
+    packet_queue_accept(&queued->ticket, NULL);
 }
 
 static void inspect_program_packet(struct flow *flow, struct queued *queued) {
@@ -237,21 +237,22 @@ static void inspect_program_packet(struct flow *flow, struct queued *queued) {
     const bool has_new_data = packet->data_size != 0 &&
                               seq_after(packet->seq + packet->data_size, inspection->passed_seq);
     if (!has_new_data) {
-        packet_accept(&queued->ticket, NULL);
+        packet_queue_accept(&queued->ticket, NULL);
         return;
     }
     if (seq_after(packet->seq, inspection->passed_seq)) {
-        packet_drop(&queued->ticket); /* it is behind a held or lost packet, and TCP repeats it */
+        packet_queue_drop(
+            &queued->ticket); /* it is behind a held or lost packet, and TCP repeats it */
         return;
     }
 
-    flow_hold_packet(flow, queued);
+    wire_hold_packet(flow, queued);
     if (flow->wire->held.packet.bytes != NULL) {
         forward_admitted_smtp_commands(flow);
     }
 }
 
-void inspect_packet_for_messages(struct flow *flow, struct queued *queued, bool is_reply) {
+void inspection_handle_packet(struct flow *flow, struct queued *queued, bool is_reply) {
     if (is_reply) {
         inspect_reply_packet(flow, queued);
     } else {
@@ -260,10 +261,10 @@ void inspect_packet_for_messages(struct flow *flow, struct queued *queued, bool 
     stop_inspecting_if_opaque(flow);
 }
 
-void continue_inspection(struct flow *flow) {
+void inspection_continue(struct flow *flow) {
     if (counting_refresh_limits(flow)) {
-        start_or_stop_message_counting(flow, /* is_new = */ false);
-        flow_set_conntrack_labels(flow);
+        inspection_start_or_stop(flow, /* is_new = */ false);
+        wire_set_labels(flow);
     }
 
     if (flow->wire->inspection != NULL && flow->wire->held.packet.bytes != NULL) {

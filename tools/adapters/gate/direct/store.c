@@ -126,7 +126,7 @@ static enum flow_payment payment_of_stored_flow(const struct stored_flow *stored
 
 /* @return NULL: another row has the same connection, or there is no memory */
 static struct flow *restore_flow_from_row(const struct stored_flow *stored, uint32_t row) {
-    if (flow_find(&stored->tuple) != NULL) {
+    if (wire_find_flow(&stored->tuple) != NULL) {
         return NULL;
     }
 
@@ -146,7 +146,7 @@ static struct flow *restore_flow_from_row(const struct stored_flow *stored, uint
                           .is_answered = stored->is_answered != 0,
                           .talk = stored->is_opaque ? SMTP_UNKNOWN : SMTP_IDLE,
                           .forged = stored->is_fin_acked ? FORGED_FIN_ACKED : FORGED_FIN};
-    wire_set_smtp_busy_guess(wire, stored->in_message != 0);
+    wire_guess_in_message(wire, stored->in_message != 0);
 
     flow->claim = stored->claim;
     flow->payment = payment_of_stored_flow(stored);

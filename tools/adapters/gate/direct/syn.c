@@ -58,7 +58,7 @@ static void let_held_syn_pass(struct flow *flow) {
         packet_set_note_in_urgent_pointer(syn, NOTE_INSPECTED);
     }
 
-    flow_accept_held_packet(flow, /* is_edited = */ adjusts_timestamp || has_note);
+    wire_accept_held_packet(flow, /* is_edited = */ adjusts_timestamp || has_note);
     if (flow->passed_at == 0) {
         flow->passed_at = clock_ms();
     }
@@ -66,24 +66,24 @@ static void let_held_syn_pass(struct flow *flow) {
     /* If packets cannot be edited, each connection begins as inspected. */
     const bool is_inspected = has_note || !packet_queue_can_edit();
     if (is_inspected != needs_inspection) {
-        flow_set_conntrack_labels(flow);
+        wire_set_labels(flow);
     }
 }
 
 void syn_pass_admitted_flow(struct flow *flow, bool is_new) {
-    if (is_new && flow_is_abandoned(flow)) {
+    if (is_new && wire_flow_is_abandoned(flow)) {
         flow_end(flow);
         return;
     }
 
-    start_or_stop_message_counting(flow, is_new);
+    inspection_start_or_stop(flow, is_new);
     flow_store_write(flow);
 
     if (is_new) {
         flow->wire->check_at = flow->since + CONNECTING_CHECK_MS;
         let_held_syn_pass(flow);
     } else {
-        flow_set_conntrack_labels(flow);
+        wire_set_labels(flow);
     }
 }
 
@@ -126,7 +126,7 @@ void syn_note_conntrack_zone(const struct packet *packet, uint16_t bits) {
 }
 
 static void hold_syn(struct flow *flow, const struct queued *queued) {
-    flow_hold_packet(flow, queued);
+    wire_hold_packet(flow, queued);
     flow->has_early_data = queued->packet.data_size > 0;
 }
 
@@ -141,8 +141,8 @@ static void begin_flow(const struct logged_syn *logged, struct queued *queued) {
 
     struct flow *flow = wire_add_flow(&initial);
     if (flow == NULL) {
-        packet_drop(&queued->ticket);
-        refuse_syn_and_log(&initial, queued->packet.seq, TOO_MANY_FLOWS);
+        packet_queue_drop(&queued->ticket);
+        ending_refuse_syn_and_log(&initial, queued->packet.seq, TOO_MANY_FLOWS);
         return;
     }
 
@@ -225,7 +225,7 @@ static void handle_repeated_syn(struct flow *flow, struct queued *queued) {
     }
 
     if (has_moved && wire->held.packet.bytes != NULL) {
-        packet_drop(&queued->ticket); /* the earlier one keeps its place in the queue */
+        packet_queue_drop(&queued->ticket); /* the earlier one keeps its place in the queue */
         return;
     }
 
@@ -244,11 +244,11 @@ static void handle_repeated_syn(struct flow *flow, struct queued *queued) {
 void syn_handle(struct queued *queued) {
     const struct logged_syn *logged = find_logged_syn(&queued->packet);
     if (logged == NULL) { /* the log has overflowed; TCP repeats the SYN */
-        packet_drop(&queued->ticket);
+        packet_queue_drop(&queued->ticket);
         return;
     }
 
-    struct flow *flow = flow_find(&logged->tuple);
+    struct flow *flow = wire_find_flow(&logged->tuple);
     if (flow == NULL) {
         begin_flow(logged, queued);
         return;
@@ -257,11 +257,11 @@ void syn_handle(struct queued *queued) {
     /* If another zone has the same addresses and ports, other logged packets could not tell the two
      * connections apart. TCP repeats the SYN. */
     if (flow->path.zone != logged->zone) {
-        packet_drop(&queued->ticket);
+        packet_queue_drop(&queued->ticket);
         return;
     }
     if (is_duplicate_of_accepted_syn(flow, &queued->packet)) {
-        packet_drop(&queued->ticket);
+        packet_queue_drop(&queued->ticket);
         return;
     }
 
@@ -269,8 +269,8 @@ void syn_handle(struct queued *queued) {
         flow_end(flow);
         begin_flow(logged, queued);
     } else if (flow->stage > FLOW_CONNECTING) { /* the answer was lost */
-        packet_accept(&queued->ticket, NULL);
-        flow_set_conntrack_labels(flow);
+        packet_queue_accept(&queued->ticket, NULL);
+        wire_set_labels(flow);
     } else {
         handle_repeated_syn(flow, queued);
     }
@@ -301,7 +301,7 @@ void syn_check_waiting_flow_if_due(struct flow *flow, int64_t now) {
     }
     wire->check_at = now + CHECK_MS;
 
-    if (!flow_query_local_socket(&flow->path, &socket)) {
+    if (!local_socket_query(&flow->path, &socket)) {
         if (syn_retries_have_stopped(flow, now)) {
             flow_end(flow);
         }
@@ -319,7 +319,7 @@ void syn_check_waiting_flow_if_due(struct flow *flow, int64_t now) {
         wire->check_at = now + socket.timer_ms - DROP_AHEAD_MS;
     } else if (socket.timer_ms > 0) {
         wire->syn = SYN_LATER;
-        flow_drop_held_packet(flow);
+        wire_drop_held_packet(flow);
     }
 }
 
@@ -331,5 +331,5 @@ bool syn_sender_still_waits(const struct flow *flow, int64_t now) {
     if (guest_sent_one_syn && now - flow->wire->held.since >= REPEAT_MS) {
         return false;
     }
-    return !flow_is_abandoned(flow);
+    return !wire_flow_is_abandoned(flow);
 }

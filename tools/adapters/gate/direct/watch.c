@@ -64,7 +64,7 @@ static void revoke_admission(struct flow *flow) {
     if (conntrack_find(&flow->path.tuple, flow->path.zone, &entry) &&
         conntrack_entry_is_open(&entry)) {
         flow_set_stage(flow, FLOW_OPEN);
-        flow_set_conntrack_labels(flow);
+        wire_set_labels(flow);
     } else {
         flow_end(flow);
     }
@@ -95,19 +95,19 @@ static bool unanswered_syn_must_yield(const struct flow *flow, int64_t waited_ms
 static void check_connecting_flow(struct flow *flow, const struct tracked *entry, int64_t now,
                                   bool receiver_has_reset) {
     struct local_socket socket;
-    const bool has_socket = flow_query_local_socket(&flow->path, &socket);
+    const bool has_socket = local_socket_query(&flow->path, &socket);
     const int64_t waited_ms = now - flow->since;
 
     if ((entry != NULL && conntrack_entry_is_open(entry)) || socket.state == TCP_ESTABLISHED) {
         flow_set_stage(flow, FLOW_OPEN);
-        note_answered_syn(flow);
+        fallback_note_answered_syn(flow);
         return;
     }
 
     if (receiver_has_reset || connect_has_failed(entry, &socket, has_socket, waited_ms) ||
         unanswered_syn_must_yield(flow, waited_ms)) {
         if (!receiver_has_reset && entry != NULL && entry->state == TCP_CONNTRACK_SYN_SENT) {
-            note_unanswered_syn(flow);
+            fallback_note_unanswered_syn(flow);
         }
         revoke_admission(flow);
         return;
@@ -127,7 +127,7 @@ static bool is_closed_by_receiver(const struct local_socket *socket) {
 static void update_from_local_socket(struct flow *flow, int64_t now) {
     struct local_socket socket;
 
-    if (!flow_query_local_socket(&flow->path, &socket)) {
+    if (!local_socket_query(&flow->path, &socket)) {
         return;
     }
     if (is_closed_by_receiver(&socket)) {
@@ -154,7 +154,7 @@ static void check_flow_without_conntrack(struct flow *flow, int64_t now) {
         wire->untracked_at = now;
     }
 
-    if (flow_query_local_socket(&flow->path, &socket)) {
+    if (local_socket_query(&flow->path, &socket)) {
         update_from_local_socket(flow, now);
     } else if (is_half_closed(flow) || now - wire->untracked_at >= UNSEEN_END_MS) {
         flow_end(flow);
@@ -169,7 +169,7 @@ static void check_whether_receiver_sent_fin(struct flow *flow, const struct trac
 
     if (flow->wire->fin == FIN_OF_RECEIVER || entry->server_closed_first) {
         flow_end(flow);
-    } else if (!flow_query_local_socket(&flow->path, &socket)) {
+    } else if (!local_socket_query(&flow->path, &socket)) {
         if (flow->ends_at == 0) {
             flow->ends_at = now + UNSEEN_END_MS;
         }
@@ -212,8 +212,8 @@ static void check_open_flow(struct flow *flow, const struct tracked *entry, int6
         update_from_local_socket(flow, now);
     }
 
-    if (entry->labels != flow_conntrack_labels(flow)) {
-        flow_set_conntrack_labels(flow);
+    if (entry->labels != wire_wanted_labels(flow)) {
+        wire_set_labels(flow);
     }
 }
 
@@ -233,11 +233,11 @@ static void check_flow(struct flow *flow, int64_t now, bool receiver_has_reset) 
     } else if (flow->stage == FLOW_OPEN || entry.state == TCP_CONNTRACK_CLOSE) {
         check_open_flow(flow, &entry, now, receiver_has_reset);
     } else {
-        continue_half_close(flow, now);
+        ending_continue_half_close(flow, now);
     }
 }
 
-void check_admitted_flow_if_due(struct flow *flow, int64_t now) {
+void watch_check_flow_if_due(struct flow *flow, int64_t now) {
     if (flow->ends_at != 0 && now >= flow->ends_at) {
         flow_end(flow);
     } else if (now >= flow->wire->check_at) {
@@ -252,7 +252,7 @@ void check_admitted_flow_if_due(struct flow *flow, int64_t now) {
 
 /* SMTP_BUSY keeps the gate from sending a FIN. So it also stands for a connection whose sequence
  * numbers are unknown, that is closing, that conntrack has lost, or whose command is held. */
-enum smtp_phase observed_smtp_phase_of_flow(const struct flow *flow) {
+enum smtp_phase watch_smtp_phase(const struct flow *flow) {
     const struct wire *wire = flow->wire;
 
     if (!wire->is_answered || !wire->has_numbers) {
@@ -326,7 +326,7 @@ static void track_smtp_text(struct flow *flow, const struct packet *packet, bool
     const size_t size = packet->size - packet->data_at;
 
     if (!is_reply) {
-        wire_set_smtp_busy_guess(flow->wire, is_transaction_command(text, size));
+        wire_guess_in_message(flow->wire, is_transaction_command(text, size));
         return;
     }
     if (is_tls_record(text, size)) {
@@ -336,7 +336,7 @@ static void track_smtp_text(struct flow *flow, const struct packet *packet, bool
 
     /* A reply of class 3 asks the program for more, as after DATA or AUTH. */
     if (starts_with(text, size, "3") || reply_is_unfinished(text, size)) {
-        wire_set_smtp_busy_guess(flow->wire, /* in_message = */ true);
+        wire_guess_in_message(flow->wire, /* in_message = */ true);
     }
     report_reply_lines(flow, text, size);
 }
@@ -412,11 +412,11 @@ static void note_fin(struct flow *flow, const struct packet *packet, bool is_rep
     }
 }
 
-void track_packet_of_admitted_flow(struct flow *flow, const struct packet *packet, bool is_reply) {
+void watch_track_packet(struct flow *flow, const struct packet *packet, bool is_reply) {
     const bool is_reset = (packet->flags & FLAG_RST) != 0;
 
     if (flow->stage == FLOW_CONNECTING && is_reply && !is_reset) {
-        note_answered_syn(flow);
+        fallback_note_answered_syn(flow);
         flow_set_stage(flow, FLOW_OPEN);
         flow->wire->check_at = flow->since + CHECK_MS;
     }

@@ -31,7 +31,7 @@ static struct flow **find_hash_chain_link(const struct tuple *tuple) {
     return link;
 }
 
-struct flow *flow_find(const struct tuple *tuple) {
+struct flow *wire_find_flow(const struct tuple *tuple) {
     return *find_hash_chain_link(tuple);
 }
 
@@ -48,7 +48,7 @@ struct flow *wire_add_flow(const struct flow *initial) {
 
 void wire_remove_flow(struct flow *flow) {
     struct wire *wire = flow->wire;
-    flow_drop_held_packet(flow);
+    wire_drop_held_packet(flow);
     flow_store_erase(wire->row);
     *find_hash_chain_link(&flow->path.tuple) = wire->next;
 
@@ -58,35 +58,35 @@ void wire_remove_flow(struct flow *flow) {
 
 /* ---- the held packet ---- */
 
-void flow_hold_packet(struct flow *flow, const struct queued *queued) {
+void wire_hold_packet(struct flow *flow, const struct queued *queued) {
     struct wire *wire = flow->wire;
 
-    flow_drop_held_packet(flow);
+    wire_drop_held_packet(flow);
     wire->held = (struct held_packet){
         .ticket = queued->ticket, .packet = queued->packet, .since = clock_ms()};
 
     wire->held.packet.bytes = malloc(queued->packet.size);
     if (wire->held.packet.bytes == NULL) {
-        flow_drop_held_packet(flow); /* TCP will retransmit the packet */
+        wire_drop_held_packet(flow); /* TCP will retransmit the packet */
         return;
     }
     memcpy(wire->held.packet.bytes, queued->packet.bytes, queued->packet.size);
 }
 
-void flow_accept_held_packet(struct flow *flow, bool is_edited) {
-    packet_accept(&flow->wire->held.ticket, is_edited ? &flow->wire->held.packet : NULL);
-    flow_drop_held_packet(flow);
+void wire_accept_held_packet(struct flow *flow, bool is_edited) {
+    packet_queue_accept(&flow->wire->held.ticket, is_edited ? &flow->wire->held.packet : NULL);
+    wire_drop_held_packet(flow);
 }
 
-void flow_drop_held_packet(struct flow *flow) {
-    packet_drop(&flow->wire->held.ticket);
+void wire_drop_held_packet(struct flow *flow) {
+    packet_queue_drop(&flow->wire->held.ticket);
     free(flow->wire->held.packet.bytes);
     flow->wire->held.packet.bytes = NULL;
 }
 
 /* ---- labels ---- */
 
-unsigned flow_conntrack_labels(const struct flow *flow) {
+unsigned wire_wanted_labels(const struct flow *flow) {
     const bool is_inspected =
         flow->wire->inspection != NULL || flow->stage == FLOW_LEAVING || flow->stage == FLOW_CUT;
 
@@ -97,27 +97,27 @@ unsigned flow_conntrack_labels(const struct flow *flow) {
     return labels;
 }
 
-void flow_set_conntrack_labels(const struct flow *flow) {
-    conntrack_set_labels(&flow->path.tuple, flow->path.zone, flow_conntrack_labels(flow));
+void wire_set_labels(const struct flow *flow) {
+    conntrack_set_labels(&flow->path.tuple, flow->path.zone, wire_wanted_labels(flow));
 }
 
 /* ---- the socket ---- */
 
-bool flow_is_abandoned(const struct flow *flow) {
+bool wire_flow_is_abandoned(const struct flow *flow) {
     enum { FRESH_MS = 20 }; /* most SYNs pass at once, and the question takes time */
     struct local_socket socket;
 
     if (clock_ms() - flow->wire->attempt.began_at <= FRESH_MS) {
         return false;
     }
-    return flow_query_local_socket(&flow->path, &socket) && socket.state != TCP_SYN_SENT;
+    return local_socket_query(&flow->path, &socket) && socket.state != TCP_SYN_SENT;
 }
 
-bool flow_is_alive(const struct path *path) {
+bool wire_connection_is_alive(const struct path *path) {
     struct local_socket socket;
     struct tracked entry;
 
-    if (flow_query_local_socket(path, &socket)) {
+    if (local_socket_query(path, &socket)) {
         return socket.state == TCP_SYN_SENT || socket.state == TCP_ESTABLISHED ||
                socket.state == TCP_FIN_WAIT1 || socket.state == TCP_FIN_WAIT2;
     }

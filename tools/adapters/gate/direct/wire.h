@@ -82,7 +82,7 @@ struct wire {
 };
 
 /** Note a guess whether a conversation that is not opaque is within a message, AUTH or a reply. */
-static inline void wire_set_smtp_busy_guess(struct wire *wire, bool in_message) {
+static inline void wire_guess_in_message(struct wire *wire, bool in_message) {
     if (wire->talk != SMTP_UNKNOWN) {
         wire->talk = in_message ? SMTP_IN_MAIL : SMTP_IDLE;
     }
@@ -105,82 +105,82 @@ void flow_store_erase(uint32_t row);
 /* ---- wire.c ---- */
 
 /** Find a flow by its ends as the program sees them. @return NULL: there is none */
-struct flow *flow_find(const struct tuple *tuple);
+struct flow *wire_find_flow(const struct tuple *tuple);
 
-/** As flow_add(), for a flow that flow_find() does not know yet. */
+/** As flow_add(), for a flow that wire_find_flow() does not know yet. */
 struct flow *wire_add_flow(const struct flow *initial);
 void wire_remove_flow(struct flow *flow);
 
 /** Keep a packet in the queue, instead of the one that the flow has. */
-void flow_hold_packet(struct flow *flow, const struct queued *queued);
+void wire_hold_packet(struct flow *flow, const struct queued *queued);
 
 /** Give the verdict for the held packet, if there is one. is_edited: the copy replaces it */
-void flow_accept_held_packet(struct flow *flow, bool is_edited);
-void flow_drop_held_packet(struct flow *flow);
+void wire_accept_held_packet(struct flow *flow, bool is_edited);
+void wire_drop_held_packet(struct flow *flow);
 
 /** Give its conntrack entry the labels of an admitted connection in its stage. */
-void flow_set_conntrack_labels(const struct flow *flow);
-unsigned flow_conntrack_labels(const struct flow *flow);
+void wire_set_labels(const struct flow *flow);
+unsigned wire_wanted_labels(const struct flow *flow);
 
 /** Has the local program of a waiting flow closed its socket? */
-bool flow_is_abandoned(const struct flow *flow);
+bool wire_flow_is_abandoned(const struct flow *flow);
 
 /** Can the receiver still have this connection? */
-bool flow_is_alive(const struct path *path);
+bool wire_connection_is_alive(const struct path *path);
 
 /* ---- ending.c ---- */
 
 /** Answer a SYN in the receiver's place, with a 421. @return false, and errno */
-bool refuse_syn(const struct flow *flow, uint32_t isn, const char *reason);
+bool ending_refuse_syn(const struct flow *flow, uint32_t isn, const char *reason);
 
 /** The same, but log the reason, and a failure. */
-void refuse_syn_and_log(const struct flow *flow, uint32_t isn, const char *reason);
+void ending_refuse_syn_and_log(const struct flow *flow, uint32_t isn, const char *reason);
 
 /** Let an edited copy of a queued packet of an open connection pass in its place. */
-void flow_accept_edited_packet(const struct flow *flow, struct ticket *ticket,
-                               const struct packet *edited, bool is_reply);
+void ending_accept_edited_packet(const struct flow *flow, struct ticket *ticket,
+                                 const struct packet *edited, bool is_reply);
 
 /** Close an idle connection so that a reply which the receiver still owes reaches the program.
  * @return false: its socket has more to send */
-bool flow_half_close(struct flow *flow, const char *reason);
+bool ending_half_close(struct flow *flow, const char *reason);
 
 /** Reset a connection. with_reply: the program gets a 421 instead of a reset */
-void flow_reset(struct flow *flow, const char *reason, bool with_reply);
+void ending_cut(struct flow *flow, const char *reason, bool with_reply);
 
 /** Give the verdict for a packet of a flow that is leaving or cut.
  * @return false: the flow is open again, and the packet still waits */
-bool handle_packet_of_closing_flow(struct flow *flow, struct queued *queued, bool is_reply);
+bool ending_handle_packet(struct flow *flow, struct queued *queued, bool is_reply);
 
 /** Call this at each check of a leaving flow. */
-void continue_half_close(struct flow *flow, int64_t now);
+void ending_continue_half_close(struct flow *flow, int64_t now);
 
 /* ---- inspection.c ---- */
 
 /** Begin or stop to count its messages, as its limits demand.
  * @param is_new  it has not been greeted yet */
-void start_or_stop_message_counting(struct flow *flow, bool is_new);
+void inspection_start_or_stop(struct flow *flow, bool is_new);
 
 /** Give the verdict for a packet of a flow with an inspection, or hold it. */
-void inspect_packet_for_messages(struct flow *flow, struct queued *queued, bool is_reply);
+void inspection_handle_packet(struct flow *flow, struct queued *queued, bool is_reply);
 
 /** Call this at each sweep of an open flow. */
-void continue_inspection(struct flow *flow);
+void inspection_continue(struct flow *flow);
 
 /* ---- fallback.c ---- */
 
 /** Find out whether a new flow, which has its names, is the fallback of an earlier one. */
-void pair_happy_eyeballs_attempts(struct flow *flow);
+void fallback_pair_attempts(struct flow *flow);
 
 /** The operation `standing` of struct mode. */
-enum standing classify_happy_eyeballs_attempt(const struct flow *flow);
+enum standing fallback_standing(const struct flow *flow);
 
 /** Call these when a connecting flow ends without an answer to its SYN, or gets one. */
-void note_unanswered_syn(const struct flow *flow);
-void note_answered_syn(const struct flow *flow);
+void fallback_note_unanswered_syn(const struct flow *flow);
+void fallback_note_answered_syn(const struct flow *flow);
 
 /** Refuse a waiting flow, unless a 421 could keep its program from an address that works. Then the
  * flow goes on waiting, or ends without an answer. */
-void refuse_unless_other_attempt_runs(struct flow *flow, const char *reason);
+void fallback_refuse_or_put_off(struct flow *flow, const char *reason);
 
 /* ---- syn.c ---- */
 
@@ -203,10 +203,10 @@ bool syn_sender_still_waits(const struct flow *flow, int64_t now);
 /* ---- watch.c ---- */
 
 /** Learn from a packet that has passed, or is about to. */
-void track_packet_of_admitted_flow(struct flow *flow, const struct packet *packet, bool is_reply);
+void watch_track_packet(struct flow *flow, const struct packet *packet, bool is_reply);
 
 /** Call this at each sweep of an admitted flow. */
-void check_admitted_flow_if_due(struct flow *flow, int64_t now);
+void watch_check_flow_if_due(struct flow *flow, int64_t now);
 
 /** The operation `phase` of struct mode. */
-enum smtp_phase observed_smtp_phase_of_flow(const struct flow *flow);
+enum smtp_phase watch_smtp_phase(const struct flow *flow);

@@ -69,7 +69,7 @@ static bool flow_is_exempt(const struct flow *flow, const struct slotshare_expla
             return false;
         }
     }
-    return host_network_contains_address(flow->path.route.device, &flow->path.tuple.to);
+    return host_networks_contain_address(flow->path.route.device, &flow->path.tuple.to);
 }
 
 /* If another flow has counted a message and not sent it, try to acquire a slot for that message
@@ -78,7 +78,7 @@ static bool acquire_with_prepaid_message(struct flow *flow) {
     const struct slotshare_connection to = flow_connection_names(flow);
     slotshare_slot slot;
 
-    if (!prepaid_message_is_available(flow)) {
+    if (!first_message_can_use_prepaid(flow)) {
         return false;
     }
     if (slotshare_acquire(gate_segment.handle, &to, &slot) != SLOTSHARE_OK) {
@@ -87,7 +87,7 @@ static bool acquire_with_prepaid_message(struct flow *flow) {
 
     flow_release_slot(flow, CLAIM_MISSING);
     flow->slot = slot;
-    use_prepaid_message(flow);
+    first_message_use_prepaid(flow);
     admit_if_acquired(flow, SLOTSHARE_OK);
     return true;
 }
@@ -136,8 +136,8 @@ static bool acquire_and_reserve_message(struct flow *flow, const struct limits_v
 /* Reserve the first message of a flow that has just got its slot. Return false if its limits
  * have no capacity for a message any more. */
 static bool reserve_message_after_wait(struct flow *flow) {
-    if (prepaid_message_is_available(flow)) {
-        use_prepaid_message(flow);
+    if (first_message_can_use_prepaid(flow)) {
+        first_message_use_prepaid(flow);
         return true;
     }
 
@@ -223,7 +223,7 @@ static void acquire_for_flow(struct flow *flow) {
     }
 
     /* An attempt at an address that does not answer takes only a slot that nobody waits for. */
-    const bool is_hopeless = flow_admission_readiness(flow) == STANDING_HOPELESS;
+    const bool is_hopeless = admission_standing(flow) == STANDING_HOPELESS;
     if (is_hopeless && any_limit_has_waiters(limits)) {
         return;
     }
@@ -267,7 +267,7 @@ void admission_request_slot(struct flow *flow) {
     if (!try_name_flow(flow)) {
         return;
     }
-    if (flow_admission_readiness(flow) == STANDING_SECOND) {
+    if (admission_standing(flow) == STANDING_SECOND) {
         return;
     }
 
@@ -316,12 +316,11 @@ void admission_begin_sweep(void) {
 }
 
 static bool must_leave_queue(const struct flow *flow) {
-    return gate_segment.result != SLOTSHARE_OK ||
-           flow_admission_readiness(flow) == STANDING_HOPELESS;
+    return gate_segment.result != SLOTSHARE_OK || admission_standing(flow) == STANDING_HOPELESS;
 }
 
 static void refuse_if_wait_is_over(struct flow *flow, int64_t now) {
-    if (flow_admission_readiness(flow) == STANDING_SECOND) {
+    if (admission_standing(flow) == STANDING_SECOND) {
         flow->since = now; /* it is not in the queue yet, so its --wait has not begun */
     }
 
@@ -345,7 +344,7 @@ void admission_check_flow(struct flow *flow, int64_t now) {
     if (flow->claim == CLAIM_MISSING) {
         admission_request_slot(flow);
     } else if (flow->claim == CLAIM_HELD) {
-        expire_first_message_reservation(flow, now);
+        first_message_expire_reservation(flow, now);
     } else if (flow->claim == CLAIM_QUEUED && flow->slot_owner != owner_without_spare_slot) {
         (void)try_borrow_slot(flow);
     } else if (flow->claim == CLAIM_BORROWED) {

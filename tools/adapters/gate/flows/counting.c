@@ -55,7 +55,7 @@ int counting_admit_smtp_command(struct flow *flow, const struct smtp_tracker *sm
 
     /* TLS can fail. Then a MAIL follows, which must not be counted a second time. */
     const bool mail_may_follow = !by_recipients && step != STEP_MAIL;
-    mark_first_message_counted(flow, mail_may_follow ? PAYMENT_PAID : PAYMENT_NONE);
+    first_message_mark_counted(flow, mail_may_follow ? PAYMENT_PAID : PAYMENT_NONE);
     return SLOTSHARE_OK;
 }
 
@@ -89,13 +89,13 @@ void counting_count_unseen_message(struct flow *flow) {
     if (flow->payment == PAYMENT_OWED && flow->claim == CLAIM_HELD) {
         (void)slotshare_message(gate_segment.handle, flow->slot, NULL);
     }
-    mark_first_message_counted(flow, PAYMENT_NONE);
+    first_message_mark_counted(flow, PAYMENT_NONE);
 }
 
 void counting_precount_after_restart(struct flow *flow) {
     if (flow->payment == PAYMENT_OWED) {
         const int result = slotshare_message(gate_segment.handle, flow->slot, NULL);
-        mark_first_message_counted(flow, result == SLOTSHARE_OK ? PAYMENT_PAID : PAYMENT_NONE);
+        first_message_mark_counted(flow, result == SLOTSHARE_OK ? PAYMENT_PAID : PAYMENT_NONE);
     }
 }
 

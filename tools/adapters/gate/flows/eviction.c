@@ -53,7 +53,7 @@ static enum smtp_phase smtp_phase_of_flow(const struct flow *flow, int64_t now) 
 }
 
 /* The less the gate knows, the longer it waits, because the program may be preparing a message. */
-bool flow_is_idle(const struct flow *flow, int64_t now) {
+bool eviction_flow_is_idle(const struct flow *flow, int64_t now) {
     static const int idle_factor[] = {[SMTP_IDLE] = 1, [SMTP_UNKNOWN] = 5, [SMTP_IN_MAIL] = 30};
 
     const enum smtp_phase phase = smtp_phase_of_flow(flow, now);
@@ -76,7 +76,7 @@ static bool flow_is_silent_too_long(const struct flow *flow, int64_t now) {
 }
 
 static bool flow_can_be_evicted(const struct flow *flow, int64_t now) {
-    return flow_is_idle(flow, now) || flow_is_silent_too_long(flow, now);
+    return eviction_flow_is_idle(flow, now) || flow_is_silent_too_long(flow, now);
 }
 
 static bool evict_idle_flow(struct flow *flow) {
@@ -128,7 +128,7 @@ static void close_if_share_was_lost(struct flow *flow, int64_t now) {
     }
 
     const bool is_urgent = is_wanted || left_ms <= CLOSE_AHEAD_MS;
-    if (is_urgent && flow_is_idle(flow, now)) {
+    if (is_urgent && eviction_flow_is_idle(flow, now)) {
         (void)evict_idle_flow(flow);
     }
 }
@@ -196,7 +196,7 @@ static bool waiter_justifies_eviction(const struct flow *flow, int64_t now) {
     if (flow->stage != FLOW_WAITING || now - flow->since < urgent_after_ms()) {
         return false;
     }
-    if (flow_admission_readiness(flow) != STANDING_READY) {
+    if (admission_standing(flow) != STANDING_READY) {
         return false;
     }
     return settings.mode->still_waits == NULL || settings.mode->still_waits(flow, now);

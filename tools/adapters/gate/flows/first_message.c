@@ -45,11 +45,11 @@ static struct prepaid_message *find_prepaid_message(const struct flow *flow) {
     return NULL;
 }
 
-bool prepaid_message_is_available(const struct flow *flow) {
+bool first_message_can_use_prepaid(const struct flow *flow) {
     return flow->message_key != 0 && find_prepaid_message(flow) != NULL;
 }
 
-void use_prepaid_message(struct flow *flow) {
+void first_message_use_prepaid(struct flow *flow) {
     struct prepaid_message *prepaid = find_prepaid_message(flow);
     if (prepaid == NULL) { /* it has just expired */
         flow->payment = PAYMENT_OWED;
@@ -63,7 +63,7 @@ void use_prepaid_message(struct flow *flow) {
 
 /* ---- the end of a booking ---- */
 
-void mark_first_message_counted(struct flow *flow, enum flow_payment payment) {
+void first_message_mark_counted(struct flow *flow, enum flow_payment payment) {
     const bool was_owed = flow->payment == PAYMENT_OWED;
 
     booking_cancel(&flow->booking);
@@ -75,7 +75,7 @@ void mark_first_message_counted(struct flow *flow, enum flow_payment payment) {
     }
 }
 
-void cancel_first_message_reservation(struct flow *flow) {
+void first_message_cancel_reservation(struct flow *flow) {
     static size_t next; /* a ring, in which a new message replaces the oldest */
 
     booking_cancel(&flow->booking);
@@ -95,11 +95,11 @@ void cancel_first_message_reservation(struct flow *flow) {
     flow->is_dirty = true;
 }
 
-void expire_first_message_reservation(struct flow *flow, int64_t now) {
+void first_message_expire_reservation(struct flow *flow, int64_t now) {
     const bool awaits_answer = flow->stage == FLOW_CONNECTING && flow->passed_at != 0;
 
     if (awaits_answer && now - flow->passed_at >= ANSWER_MS) {
-        cancel_first_message_reservation(flow);
+        first_message_cancel_reservation(flow);
     } else if (now - flow->since >= MAIL_MS) {
         booking_cancel(&flow->booking);
     }

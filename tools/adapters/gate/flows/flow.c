@@ -102,7 +102,7 @@ void flow_set_stage(struct flow *flow, enum flow_stage stage) {
 
     /* A flow has no slot in these stages: WAITING, PARKED, ENDING and GONE. */
     if (stage == FLOW_WAITING || stage >= FLOW_PARKED) {
-        cancel_first_message_reservation(flow);
+        first_message_cancel_reservation(flow);
         flow_release_slot(flow, stage == FLOW_WAITING ? CLAIM_MISSING : CLAIM_NEEDLESS);
     }
 

@@ -209,14 +209,14 @@ void flow_report_reply(struct flow *flow, const char *line);
 /* ---- invariants.c ---- */
 
 /** In a test build, abort unless each flow holds only what it may. Call this between events. */
-void flows_check_invariants(void);
+void invariants_check_flows(void);
 
 /* ---- admission.c ---- */
 
 #define TOO_MANY_FLOWS "too many connections wait at the gate, try again later"
 
 /** May the flow ask for a slot now? Only a waiting one can be held back by its mode. */
-static inline enum standing flow_admission_readiness(const struct flow *flow) {
+static inline enum standing admission_standing(const struct flow *flow) {
     if (flow->stage == FLOW_WAITING && settings.mode->standing != NULL) {
         return settings.mode->standing(flow);
     }
@@ -251,19 +251,19 @@ void borrowing_recheck_borrowed_slot(struct flow *flow, int64_t now);
 /* ---- first_message.c ---- */
 
 /** Has another flow left a counted message that this one can use? */
-bool prepaid_message_is_available(const struct flow *flow);
+bool first_message_can_use_prepaid(const struct flow *flow);
 
 /** Use that message as the flow's first. If it has expired meanwhile, the flow owes one. */
-void use_prepaid_message(struct flow *flow);
+void first_message_use_prepaid(struct flow *flow);
 
 /** Its first message has begun, and is counted. Then it has this payment. */
-void mark_first_message_counted(struct flow *flow, enum flow_payment payment);
+void first_message_mark_counted(struct flow *flow, enum flow_payment payment);
 
 /** Leave its capacity to other flows. If it sends a message after all, that is counted then. */
-void cancel_first_message_reservation(struct flow *flow);
+void first_message_cancel_reservation(struct flow *flow);
 
 /** Call this at each sweep of an admitted flow. */
-void expire_first_message_reservation(struct flow *flow, int64_t now);
+void first_message_expire_reservation(struct flow *flow, int64_t now);
 
 /* ---- counting.c ---- */
 
@@ -301,7 +301,7 @@ void counting_note_opaque_reply(struct flow *flow);
 void eviction_sweep(int64_t now);
 
 /** Has it been silent for so long that it may be closed? */
-bool flow_is_idle(const struct flow *flow, int64_t now);
+bool eviction_flow_is_idle(const struct flow *flow, int64_t now);
 
 /** Ask whether a busy flow that can give way at no cost should. If so, it must.
  * @param turn_ms  for so long it keeps a slot that only waiters of this host want */
@@ -310,7 +310,7 @@ bool eviction_should_yield_slot(struct flow *flow, int64_t turn_ms);
 /* ---- local_socket.c ---- */
 
 /** Find out whether the kernel can be asked for sockets. */
-void flows_probe_sock_diag(void);
+void local_socket_probe_kernel(void);
 
 /** What the kernel says about a local socket. */
 struct local_socket {
@@ -325,4 +325,4 @@ struct local_socket {
 };
 
 /** @return false: the socket is not local, or the kernel cannot be asked */
-bool flow_query_local_socket(const struct path *path, struct local_socket *out);
+bool local_socket_query(const struct path *path, struct local_socket *out);

@@ -19,7 +19,7 @@ static void check_flow(const struct flow *flow) {
     }
 }
 
-void flows_check_invariants(void) {
+void invariants_check_flows(void) {
     if (!CHECKS_INVARIANTS) {
         return;
     }

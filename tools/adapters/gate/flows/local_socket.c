@@ -33,7 +33,7 @@ static bool store_socket_info(const struct inet_diag_msg *found, void *arg) {
     return true;
 }
 
-void flows_probe_sock_diag(void) {
+void local_socket_probe_kernel(void) {
     const struct inet_diag_req_v2 listeners = {.sdiag_family = AF_INET,
                                                .idiag_states = 1U << TCP_LISTEN};
 
@@ -41,7 +41,7 @@ void flows_probe_sock_diag(void) {
         sock_diag_query(&listeners, /* all = */ true, store_socket_info, &(struct local_socket){0});
 }
 
-bool flow_query_local_socket(const struct path *path, struct local_socket *out) {
+bool local_socket_query(const struct path *path, struct local_socket *out) {
     const struct tuple *tuple = &path->tuple;
     const int family = tuple->to.any.sa_family;
 

@@ -125,7 +125,7 @@ static bool process_tree_has_socket(const struct question *question) {
         if (process_has_socket(family[i], question->inode)) {
             return true;
         }
-        (void)add_children_of_process(family[i], family, &count, FAMILY_MAX);
+        (void)children_append_to_list(family[i], family, &count, FAMILY_MAX);
     }
     return false;
 }
@@ -195,8 +195,8 @@ static bool start_helper(int gate) {
     }
 
     (void)prctl(PR_SET_NAME, "slotshare-find");
-    redirect_stdio_to_null();
-    close_other_descriptors(&gate, 1);
+    keeper_redirect_stdio_to_null();
+    keeper_close_other_descriptors(&gate, 1);
 
     while (read(gate, &question, sizeof question) == sizeof question) {
         const int answer = question.pid != 0 ? process_tree_has_socket(&question)
@@ -296,7 +296,7 @@ static int check_if_owner_has_socket(const struct slotshare_owner_stat *owner, v
     /* Ask the kernel for the socket only once, and only if there is an owner to check. */
     if (search->path != NULL) {
         struct local_socket socket;
-        (void)flow_query_local_socket(search->path, &socket);
+        (void)local_socket_query(search->path, &socket);
         *search = (struct owner_search){.question = {.inode = socket.inode, .user = socket.user}};
     }
 

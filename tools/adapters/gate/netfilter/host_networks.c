@@ -210,7 +210,7 @@ static bool has_network_prefix(const uint8_t *bytes, const struct host_network *
     return (bytes[whole_bytes] ^ network->address[whole_bytes]) >> (8 - further_bits) == 0;
 }
 
-bool host_network_contains_address(uint32_t device, const union address *address) {
+bool host_networks_contain_address(uint32_t device, const union address *address) {
     const uint8_t *bytes = ip_bytes(&address->any);
     bool found = false;
 

@@ -415,11 +415,11 @@ static void send_packet_verdict(struct ticket *ticket, uint32_t verdict,
     *ticket = (struct ticket){0};
 }
 
-void packet_accept(struct ticket *ticket, const struct packet *edited) {
+void packet_queue_accept(struct ticket *ticket, const struct packet *edited) {
     send_packet_verdict(ticket, NF_ACCEPT, edited);
 }
 
-void packet_drop(struct ticket *ticket) {
+void packet_queue_drop(struct ticket *ticket) {
     send_packet_verdict(ticket, NF_DROP, NULL);
 }
 
@@ -469,8 +469,8 @@ void packet_queue_read(void (*take)(struct queued *queued)) {
 
 /* ---- forged packets ---- */
 
-bool packet_send(const struct tuple *tuple, uint16_t zone, struct route route,
-                 const struct tcp_fields *fields) {
+bool packet_queue_send_forged(const struct tuple *tuple, uint16_t zone, struct route route,
+                              const struct tcp_fields *fields) {
     uint8_t bytes[PACKET_BUILT_MAX];
     const size_t size = packet_build(bytes, tuple, zone, fields);
     union address to = tuple->to;

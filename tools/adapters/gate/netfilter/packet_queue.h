@@ -46,11 +46,11 @@ void packet_queue_read(void (*take)(struct queued *queued));
 
 /** These give the verdict, if there is a packet, and clear the ticket.
  * @param edited  replaces the packet, if packet_queue_can_edit(); NULL: it passes as it is */
-void packet_accept(struct ticket *ticket, const struct packet *edited);
-void packet_drop(struct ticket *ticket);
+void packet_queue_accept(struct ticket *ticket, const struct packet *edited);
+void packet_queue_drop(struct ticket *ticket);
 
 /** Send a packet from any address, which needs CAP_NET_RAW. It passes the host's firewall and NAT.
  * @param zone  in which conntrack looks it up; 0: as the host's rules say
  * @return false, and errno */
-bool packet_send(const struct tuple *tuple, uint16_t zone, struct route route,
-                 const struct tcp_fields *fields);
+bool packet_queue_send_forged(const struct tuple *tuple, uint16_t zone, struct route route,
+                              const struct tcp_fields *fields);

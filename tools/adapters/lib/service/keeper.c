@@ -102,7 +102,7 @@ static void close_fd_range(int first, int last) {
     }
 }
 
-void close_other_descriptors(const int *kept, size_t count) {
+void keeper_close_other_descriptors(const int *kept, size_t count) {
     /* `kept` is not sorted. Find the next higher one each time, and close the gap below it. */
     for (int last_kept = STDERR_FILENO; last_kept < INT_MAX;) {
         int next_kept = INT_MAX;
@@ -117,7 +117,7 @@ void close_other_descriptors(const int *kept, size_t count) {
     }
 }
 
-void redirect_stdio_to_null(void) {
+void keeper_redirect_stdio_to_null(void) {
     const int null_fd = open("/dev/null", O_RDWR | O_CLOEXEC);
     for (int fd = STDIN_FILENO; fd <= STDERR_FILENO; fd++) {
         (void)dup2(null_fd, fd);

@@ -21,7 +21,7 @@ struct keeper {
 };
 
 /** Start a keeper in a session of its own, so that signals for the holder do not reach it. The
- * child should call close_other_descriptors(), and end with _exit().
+ * child should call keeper_close_other_descriptors(), and end with _exit().
  * @return as fork() */
 pid_t keeper_fork(struct keeper *keeper);
 
@@ -40,10 +40,10 @@ void keeper_detach(struct keeper *keeper);
 void keeper_stop(struct keeper *keeper);
 
 /** Close all descriptors above the standard ones, except these. Negative ones are ignored. */
-void close_other_descriptors(const int *kept, size_t count);
+void keeper_close_other_descriptors(const int *kept, size_t count);
 
 /** Let go of the standard descriptors, because the holder's parent may wait for their end. */
-void redirect_stdio_to_null(void);
+void keeper_redirect_stdio_to_null(void);
 
 /** Replace the descriptor that systemd stores. -1: by none. Does nothing without systemd. */
 void fd_store_replace(int fd);

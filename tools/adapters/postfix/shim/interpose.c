@@ -209,7 +209,7 @@ EXPORT char *strerror(int error) {
  * @return false: the write must fail, and errno is EPIPE */
 static bool ask_to_write(int fd, enum layer layer, const void *data, size_t size) {
     const int saved_errno = errno;
-    const bool is_allowed = fd < 0 || session_may_write(fd, layer, data, size);
+    const bool is_allowed = fd < 0 || session_ask_to_write(fd, layer, data, size);
     errno = is_allowed ? saved_errno : EPIPE;
     return is_allowed;
 }

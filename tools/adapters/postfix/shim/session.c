@@ -154,7 +154,7 @@ static void track_tls_records(const char *data, size_t size) {
     }
 }
 
-bool session_may_write(int fd, enum layer layer, const char *data, size_t size) {
+bool session_ask_to_write(int fd, enum layer layer, const char *data, size_t size) {
     if (fd != session.fd && layer == LAYER_SOCKET) {
         delivery_before_write(fd, data, size);
         detect_session_on_new_fd(fd, data, size);

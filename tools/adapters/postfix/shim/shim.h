@@ -141,7 +141,7 @@ enum layer { LAYER_SOCKET, LAYER_TLS };
 /** Call these before and after each write, and after each read, of any descriptor. The first one
  * can wait for the watcher, and has it count the message that the write begins.
  * @return false: the write must fail */
-bool session_may_write(int fd, enum layer layer, const char *data, size_t size);
+bool session_ask_to_write(int fd, enum layer layer, const char *data, size_t size);
 void session_after_write(int fd, enum layer layer, const char *data, ssize_t size);
 void session_after_read(int fd, enum layer layer, const char *data, ssize_t size);
 

@@ -48,7 +48,7 @@ static bool another_watcher_listens(void) {
 static void reset_inherited_state(const char *commands) {
     char path[PATH_MAX];
 
-    redirect_stdio_to_null();
+    keeper_redirect_stdio_to_null();
 
     (void)snprintf(path, sizeof path, "%s:/usr/local/sbin:/usr/bin",
                    commands != NULL ? commands : "/usr/sbin");
@@ -129,7 +129,7 @@ int main(int argc, char **argv) {
     const int inherited = is_starter ? STDIN_FILENO : STDOUT_FILENO;
     const int kept = fcntl(inherited, F_DUPFD_CLOEXEC, STDERR_FILENO + 1);
     reset_inherited_state(argc == 2 ? argv[1] : getenv("SLOTSHARE_COMMANDS"));
-    close_other_descriptors(&kept, /* count = */ 1);
+    keeper_close_other_descriptors(&kept, /* count = */ 1);
     openlog(service_program, LOG_PID, LOG_MAIL);
 
     if (is_starter) {

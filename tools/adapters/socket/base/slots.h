@@ -6,7 +6,7 @@
 #include <stdint.h>
 
 enum {
-    SITE_PARTS_MAX = 64 /**< slots of one connection. Each has SLOTSHARE_COUNTERS_MAX counters */
+    SITE_SLOTS_MAX = 64 /**< slots of one connection. Each has SLOTSHARE_COUNTERS_MAX counters */
 };
 
 /** The slots of a connection. */
@@ -15,7 +15,7 @@ struct site_slots {
     uint64_t domains; /**< for the caller: which other domains it counts for */
     unsigned count;
     unsigned counting; /**< a message is counted with each of the first so many slots */
-    slotshare_slot slot[SITE_PARTS_MAX];
+    slotshare_slot slot[SITE_SLOTS_MAX];
 };
 
 static inline void site_release(slotshare *handle, struct site_slots *slots) {

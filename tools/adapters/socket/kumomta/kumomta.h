@@ -11,8 +11,8 @@ struct redisReply;
 
 struct kumomta {
     struct name_entry *names[NAME_HASHES]; /**< the hash table of redis_names.h */
-    unsigned limited_count; /**< the number of entries in `names`, plus that of ready queues */
-    unsigned domain_count;  /**< the number of domains of all sites */
+    unsigned name_entry_count; /**< the number of entries in `names`, plus that of ready queues */
+    unsigned domain_count;     /**< the number of domains of all sites */
     struct pending_lease *pending_leases; /**< the oldest first */
     struct pending_lease *newest_pending_lease;
     struct pending_lease *pending_by_name[NAME_HASHES];

@@ -53,7 +53,7 @@ static const char *key_of_name(const char *name, char buffer[KEY_BYTES]) {
     return buffer;
 }
 
-struct name_entry **find_lease_name_entry(struct service *service, const char *name) {
+struct name_entry **names_find_link(struct service *service, const char *name) {
     char buffer[KEY_BYTES];
     const char *key = key_of_name(name, buffer);
 
@@ -64,8 +64,8 @@ struct name_entry **find_lease_name_entry(struct service *service, const char *n
     return link;
 }
 
-struct name_entry *find_or_add_lease_name_entry(struct service *service, const char *name) {
-    struct name_entry **link = find_lease_name_entry(service, name);
+struct name_entry *names_find_or_add(struct service *service, const char *name) {
+    struct name_entry **link = names_find_link(service, name);
     char buffer[KEY_BYTES];
     const char *key = key_of_name(name, buffer);
     const size_t key_length = strlen(key);
@@ -73,28 +73,28 @@ struct name_entry *find_or_add_lease_name_entry(struct service *service, const c
     if (*link != NULL) {
         return *link;
     }
-    if (service->kumomta->limited_count >= NAMES_MAX || key_length > NAME_LENGTH_MAX) {
+    if (service->kumomta->name_entry_count >= NAMES_MAX || key_length > NAME_LENGTH_MAX) {
         return NULL;
     }
 
     *link = calloc(1, sizeof **link + key_length + 1);
     if (*link != NULL) {
         memcpy((*link)->name, key, key_length);
-        service->kumomta->limited_count++;
+        service->kumomta->name_entry_count++;
     }
     return *link;
 }
 
-struct name_entry *find_entry_of_queue(struct service *service, const char *kind,
-                                       const char *binding, const char *site, bool add) {
+struct name_entry *names_find_queue_note(struct service *service, const char *kind,
+                                         const char *binding, const char *site, bool add) {
     char name[NAME_LENGTH_MAX + 1];
     (void)snprintf(name, sizeof name, INTERNAL_NAME_PREFIX "%s %s %s", kind,
                    binding != NULL ? binding : "", site != NULL ? site : "");
 
     if (add) {
-        return find_or_add_lease_name_entry(service, name);
+        return names_find_or_add(service, name);
     }
-    return *find_lease_name_entry(service, name);
+    return *names_find_link(service, name);
 }
 
 /* ---- the log ---- */
@@ -104,7 +104,7 @@ struct name_entry *find_entry_of_queue(struct service *service, const char *kind
  *         table has no room for the name */
 static bool try_begin_quiet_period(struct service *service, const char *name) {
     enum { QUIET_MS = 60000 };
-    struct name_entry *entry = find_or_add_lease_name_entry(service, name);
+    struct name_entry *entry = names_find_or_add(service, name);
     if (entry == NULL || service_clock() < entry->quiet_until) {
         return false;
     }
@@ -113,20 +113,20 @@ static bool try_begin_quiet_period(struct service *service, const char *name) {
     return true;
 }
 
-void log_rate_limited_per_name(struct service *service, const char *name, const char *text) {
+void names_log_once_a_minute(struct service *service, const char *name, const char *text) {
     if (try_begin_quiet_period(service, name)) {
         service_log("%s", text);
     }
 }
 
-void log_why_mail_waits(struct service *service, const char *name, const char *reason) {
+void names_log_why_mail_waits(struct service *service, const char *name, const char *reason) {
     if (try_begin_quiet_period(service, name)) {
         service_log("mail of KumoMTA waits for \"%.300s\": %s", name, reason);
     }
 }
 
-const char *explain_refusal(struct service *service, int result,
-                            struct slotshare_explanation *why) {
+const char *names_explain_refusal(struct service *service, int result,
+                                  struct slotshare_explanation *why) {
     if (result == SLOTSHARE_FULL && service->segment.handle != NULL) {
         const bool is_explained = slotshare_refused(service->segment.handle, why) == SLOTSHARE_OK;
         if (is_explained && !why->would_admit) {

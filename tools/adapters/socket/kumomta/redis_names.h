@@ -45,24 +45,25 @@ struct name_entry {
 
 /** Return the link in the hash chain that points to the entry of a name. If there is no such entry,
  * that is the NULL link at the end of the chain. Several lease names can have the same entry. */
-struct name_entry **find_lease_name_entry(struct service *service, const char *name);
+struct name_entry **names_find_link(struct service *service, const char *name);
 
 /** Return the entry of a name. A new one is zeroed, and lasts until a sweep finds it unused.
  * @return NULL: out of memory, too many names, or the name is too long */
-struct name_entry *find_or_add_lease_name_entry(struct service *service, const char *name);
+struct name_entry *names_find_or_add(struct service *service, const char *name);
 
 /** Return the entry for a note of the service about the ready queue of a binding and site.
  * @param kind  a word that sets different notes about one queue apart
  * @param add   add the entry if it is missing
  * @return NULL: there is none, or no room for it */
-struct name_entry *find_entry_of_queue(struct service *service, const char *kind,
-                                       const char *binding, const char *site, bool add);
+struct name_entry *names_find_queue_note(struct service *service, const char *kind,
+                                         const char *binding, const char *site, bool add);
 
 /** Log a text, once a minute at most for each name. */
-void log_rate_limited_per_name(struct service *service, const char *name, const char *text);
+void names_log_once_a_minute(struct service *service, const char *name, const char *text);
 
 /** Log why mail waits, because KumoMTA does not. Each name is logged once a minute at most. */
-void log_why_mail_waits(struct service *service, const char *name, const char *reason);
+void names_log_why_mail_waits(struct service *service, const char *name, const char *reason);
 
 /** Describe why there is no slot, or no capacity for a message. The text can be in *why. */
-const char *explain_refusal(struct service *service, int result, struct slotshare_explanation *why);
+const char *names_explain_refusal(struct service *service, int result,
+                                  struct slotshare_explanation *why);

@@ -32,7 +32,7 @@ enum { TURN_MS = 5000 };
  * has just been told to skip. */
 enum { NAME_IS_OUTDATED = INT_MAX };
 
-#define SKIP_NOTE "skip" /* the kind of a note, for find_entry_of_queue() */
+#define SKIP_NOTE "skip" /* the kind of a note, for names_find_queue_note() */
 
 /* ---- leases ---- */
 
@@ -63,7 +63,7 @@ static const struct lease_kind lease_kind = {
 
 void pending_lease_grant(struct service *service, struct client *client, const char *name,
                          const char *id, int64_t duration_ms, struct site_slots *slots) {
-    struct name_entry *entry = find_or_add_lease_name_entry(service, name);
+    struct name_entry *entry = names_find_or_add(service, name);
     struct lease *lease = NULL;
     if (entry != NULL) {
         lease = lease_add(service, &entry->leases, &lease_kind, client, /* until_exit = */ true);
@@ -200,7 +200,7 @@ static void forget_pending_lease(struct service *service, struct pending_lease *
 void pending_lease_note_skipped_hosts(struct service *service, const char *binding,
                                       const char *site) {
     struct name_entry *note =
-        find_entry_of_queue(service, SKIP_NOTE, binding, site, /* add = */ true);
+        names_find_queue_note(service, SKIP_NOTE, binding, site, /* add = */ true);
     if (note != NULL) {
         note->quiet_until = service_clock() + AGAIN_MS;
     }
@@ -241,7 +241,7 @@ uint32_t pending_lease_hash_blocked(struct service *service, pid_t pid) {
  * @return true: there was such a note, and this name still counts for a closed host */
 static bool consume_skip_note(struct service *service, const struct lease_name *name) {
     struct name_entry *note =
-        find_entry_of_queue(service, SKIP_NOTE, name->to.binding, name->site, /* add = */ false);
+        names_find_queue_note(service, SKIP_NOTE, name->to.binding, name->site, /* add = */ false);
     char closed[HOST_BYTES] = "";
 
     if (note != NULL && note->quiet_until > service_clock()) {
@@ -256,7 +256,7 @@ static int try_acquire(struct service *service, struct pending_lease *pending, i
     struct lease_name name;
     (void)kumomta_parse_lease_name(&name, pending->name);
 
-    const struct name_entry *entry = *find_lease_name_entry(service, pending->name);
+    const struct name_entry *entry = *names_find_link(service, pending->name);
     const struct lease *leases = entry != NULL ? entry->leases : NULL;
     const struct ready_queue *queue =
         ready_queue_find_and_update(service, pending->pid, &name, leases, SILENT_AFTER_ACQUIRE_MS);
@@ -270,7 +270,7 @@ static int try_acquire(struct service *service, struct pending_lease *pending, i
     pending->slots.count = 0;
     pending->segment = service->segment.generation;
 
-    if (slow_start_delays_lease(service, pending->name, &name)) {
+    if (slow_start_delay_lease_if_at_bound(service, pending->name, &name)) {
         return SLOTSHARE_FULL;
     }
     if (pending->client != NULL && consume_skip_note(service, &name)) {
@@ -334,7 +334,8 @@ static void answer_pending_lease(struct service *service, struct pending_lease *
         redis_append_lease_refusal(client);
     } else {
         struct slotshare_explanation why;
-        client_append(client, "-ERR slotshare: %s\r\n", explain_refusal(service, result, &why));
+        client_append(client, "-ERR slotshare: %s\r\n",
+                      names_explain_refusal(service, result, &why));
     }
 
     if (has_waited) {
@@ -345,7 +346,7 @@ static void answer_pending_lease(struct service *service, struct pending_lease *
 /* Return how many leases have this name, but at most COUNT_MAX. */
 static int count_leases_with_name(struct service *service, const char *name) {
     enum { COUNT_MAX = 32 };
-    const struct name_entry *entry = *find_lease_name_entry(service, name);
+    const struct name_entry *entry = *names_find_link(service, name);
     const struct lease *lease = entry != NULL ? entry->leases : NULL;
 
     int count = 0;
@@ -369,7 +370,8 @@ static bool try_pending_lease(struct service *service, struct pending_lease *pen
         struct slotshare_explanation why;
         const bool mail_waits = result != SLOTSHARE_OK && result != NAME_IS_OUTDATED;
         if (mail_waits && service->kumomta->end_at == 0) {
-            log_why_mail_waits(service, pending->name, explain_refusal(service, result, &why));
+            names_log_why_mail_waits(service, pending->name,
+                                     names_explain_refusal(service, result, &why));
         }
         answer_pending_lease(service, pending, result);
 

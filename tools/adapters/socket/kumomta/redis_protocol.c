@@ -60,7 +60,7 @@ static void sweep_hash_chain(struct service *service, struct name_entry **link) 
             link = &entry->next;
         } else {
             *link = entry->next;
-            service->kumomta->limited_count--;
+            service->kumomta->name_entry_count--;
             free(entry);
         }
     }
@@ -98,10 +98,10 @@ static void answer_acquire(struct service *service, struct client *client, char 
     struct lease_name parts;
     const int64_t duration_ms = (int64_t)((expires - start) * 1000);
     const enum name_kind kind = kumomta_parse_lease_name(&parts, name);
-    struct name_entry *entry = *find_lease_name_entry(service, name);
+    struct name_entry *entry = *names_find_link(service, name);
     if (kind == NAME_INVALID) {
         static const char advice[] = "write the name as: slotshare binding=B domain=D host=SITE";
-        log_why_mail_waits(service, name, advice);
+        names_log_why_mail_waits(service, name, advice);
         redis_append_error(client, advice);
         return;
     }
@@ -128,7 +128,7 @@ static bool is_valid_lease_with_id(const struct service *service, const struct l
 
 /* Sweep the leases of a name, and return that with this id if it is still valid. NULL: none. */
 static struct lease *find_lease(struct service *service, const char *name, const char *id) {
-    struct name_entry *entry = *find_lease_name_entry(service, name);
+    struct name_entry *entry = *names_find_link(service, name);
     if (entry == NULL || id[0] == '\0') {
         return NULL;
     }
@@ -195,7 +195,7 @@ record_queue_activity(struct service *service, const struct client *client, cons
     }
 
     const pid_t pid = client->pid;
-    const struct name_entry *entry = *find_lease_name_entry(service, name_text);
+    const struct name_entry *entry = *names_find_link(service, name_text);
     return ready_queue_find_and_update(service, pid, &name, entry->leases, SILENT_MS);
 }
 
@@ -249,7 +249,7 @@ static void answer_lease_extension(struct service *service, struct client *clien
         return;
     }
 
-    struct name_entry *entry = *find_lease_name_entry(service, word[ZADD_NAME]);
+    struct name_entry *entry = *names_find_link(service, word[ZADD_NAME]);
     if (lease != NULL) {
         note_extension_in_released_leases(entry);
         extend_lease(lease, &expires_s);
@@ -269,7 +269,7 @@ static void answer_release(struct service *service, struct client *client, char 
         lease_end(service, lease);
         service->kumomta->outgoing_table.at = 0; /* read them again, even in the same millisecond */
 
-        struct name_entry *entry = *find_lease_name_entry(service, word[NAME]);
+        struct name_entry *entry = *names_find_link(service, word[NAME]);
         (void)lease_sweep(service, &entry->leases);
     }
     redis_append_number(client, lease != NULL);
@@ -315,9 +315,10 @@ static void answer_tenant_admission_query(struct service *service, struct client
         struct slotshare_explanation why;
         char text[REASON_BYTES];
         (void)snprintf(text, sizeof text, "mail of KumoMTA waits for its tenant %s: %s",
-                       identity_split(identity).sender, explain_refusal(service, result, &why));
+                       identity_split(identity).sender,
+                       names_explain_refusal(service, result, &why));
         /* Use one name for all tenants, or they could fill the table. */
-        log_rate_limited_per_name(service, INTERNAL_NAME_PREFIX "tenants", text);
+        names_log_once_a_minute(service, INTERNAL_NAME_PREFIX "tenants", text);
     }
 
     const int64_t answer = result == SLOTSHARE_OK ? window_ms / 1000 : -1;

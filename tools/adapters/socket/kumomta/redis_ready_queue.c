@@ -110,7 +110,7 @@ static struct name_entry *find_or_add_site_entry(struct service *service, const 
     }
 
     (void)snprintf(entry_name, sizeof entry_name, "%s%s", prefix, site_name);
-    struct name_entry *entry = find_or_add_lease_name_entry(service, entry_name);
+    struct name_entry *entry = names_find_or_add(service, entry_name);
     if (entry == NULL) {
         return NULL;
     }
@@ -168,7 +168,7 @@ static void forget_oldest_domain(struct service *service, struct site *site) {
 static struct mail_domain *add_domain(struct service *service, struct site *site,
                                       const char *name) {
     if (service->kumomta->domain_count >= DOMAINS_MAX && site->oldest != NULL) {
-        log_rate_limited_per_name(
+        names_log_once_a_minute(
             service, INTERNAL_NAME_PREFIX "domains",
             "KumoMTA has mail for more than 200,000 domains, so the oldest are forgotten: a "
             "limit that you add for one of them misses the mail that is in a ready queue");
@@ -272,7 +272,7 @@ void ready_queue_note_domain(struct service *service, const char *site, const ch
 
 /* The mail of a closed domain is kept out only if the site has an open domain, too. Otherwise it
  * blocks nothing, and waits in the ready queue, where it costs nothing. */
-bool ready_queue_admits_domain(struct service *service, const char *site, const char *domain) {
+bool ready_queue_try_admit_mail(struct service *service, const char *site, const char *domain) {
     const struct name_entry *entry = find_or_add_site_entry(service, site);
     slotshare *handle = service->segment.handle;
     if (entry == NULL) {
@@ -480,9 +480,9 @@ static struct name_entry *find_kumod_start_entry(struct service *service, pid_t 
     (void)snprintf(name, sizeof name, INTERNAL_NAME_PREFIX "start %d", pid);
 
     if (add) {
-        return find_or_add_lease_name_entry(service, name);
+        return names_find_or_add(service, name);
     }
-    return *find_lease_name_entry(service, name);
+    return *names_find_link(service, name);
 }
 
 void ready_queue_note_kumod_start(struct service *service, pid_t pid) {
@@ -511,7 +511,7 @@ static struct ready_queue *find_or_add_queue(struct service *service, struct sit
         }
     }
 
-    if (service->kumomta->limited_count >= NAMES_MAX) {
+    if (service->kumomta->name_entry_count >= NAMES_MAX) {
         return NULL;
     }
     struct ready_queue *queue = calloc(1, sizeof *queue);
@@ -529,7 +529,7 @@ static struct ready_queue *find_or_add_queue(struct service *service, struct sit
                                   .sent_since = service_clock()};
     (void)snprintf(queue->binding, sizeof queue->binding, "%s", binding);
     site->queues = queue;
-    service->kumomta->limited_count++;
+    service->kumomta->name_entry_count++;
     return queue;
 }
 
@@ -683,8 +683,8 @@ static bool stale_connections_may_exceed_limit(const struct ready_queue *queue,
     return exceeds_limit;
 }
 
-bool ready_queue_must_flush(struct service *service, struct ready_queue *queue,
-                            const struct lease *leases) {
+bool ready_queue_flush_if_due(struct service *service, struct ready_queue *queue,
+                              const struct lease *leases) {
     if (queue == NULL || !queue->can_flush) {
         return false;
     }
@@ -698,12 +698,12 @@ bool ready_queue_must_flush(struct service *service, struct ready_queue *queue,
     return queue->state == FLUSHING;
 }
 
-bool ready_queue_must_flush_after_refusal(struct service *service, struct ready_queue *queue,
-                                          const struct lease *leases) {
+bool ready_queue_flush_if_due_after_refusal(struct service *service, struct ready_queue *queue,
+                                            const struct lease *leases) {
     if (queue != NULL && service->segment.handle != NULL) {
         plan_flush_if_closed_domain_blocks(service->segment.handle, queue);
     }
-    return ready_queue_must_flush(service, queue, leases);
+    return ready_queue_flush_if_due(service, queue, leases);
 }
 
 /* When more messages have left than the queue and its connections can hold, all that had entered
@@ -728,7 +728,7 @@ static void free_queue(struct service *service, struct ready_queue *queue) {
     while (queue->counted != NULL) {
         stop_counting_domain(&queue->counted);
     }
-    service->kumomta->limited_count--;
+    service->kumomta->name_entry_count--;
     free(queue);
 }
 

@@ -37,7 +37,7 @@ void ready_queue_note_domain(struct service *service, const char *site, const ch
 
 /** Let a message enter a ready queue of this site, and note its domain.
  * @return false: it must stay outside, because its domain is closed and would block others */
-bool ready_queue_admits_domain(struct service *service, const char *site, const char *domain);
+bool ready_queue_try_admit_mail(struct service *service, const char *site, const char *domain);
 
 /**
  * Return the queue that a request is about, and bring it up to date. The functions below take NULL.
@@ -59,12 +59,12 @@ bool ready_queue_is_covered_by_slots(const struct ready_queue *queue,
 
 /** Before a message is sent, begin a flush if one is due.
  * @return true: the queue is being flushed, so the message must be delayed by idle_timeout */
-bool ready_queue_must_flush(struct service *service, struct ready_queue *queue,
-                            const struct lease *leases);
+bool ready_queue_flush_if_due(struct service *service, struct ready_queue *queue,
+                              const struct lease *leases);
 
 /** The same, after a rate limit has refused the message, and may have closed its domain. */
-bool ready_queue_must_flush_after_refusal(struct service *service, struct ready_queue *queue,
-                                          const struct lease *leases);
+bool ready_queue_flush_if_due_after_refusal(struct service *service, struct ready_queue *queue,
+                                            const struct lease *leases);
 
 /** Note that a message leaves the queue. */
 void ready_queue_note_sent(struct ready_queue *queue, const struct lease *leases);

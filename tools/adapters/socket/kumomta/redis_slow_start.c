@@ -8,7 +8,7 @@
 
 #include <math.h>
 
-#define SLOW_START_NOTE "queue" /* the kind of the note, for find_entry_of_queue() */
+#define SLOW_START_NOTE "queue" /* the kind of the note, for names_find_queue_note() */
 
 enum { SLOW_MS = 20000 }; /* so long after its last refusal, a queue has no bound any more */
 
@@ -25,7 +25,7 @@ static double allowed_queue_connections(const struct name_entry *queue) {
 
 void slow_start_note_refusal(struct service *service, const char *binding, const char *site) {
     struct name_entry *queue =
-        find_entry_of_queue(service, SLOW_START_NOTE, binding, site, /* add = */ true);
+        names_find_queue_note(service, SLOW_START_NOTE, binding, site, /* add = */ true);
     if (queue != NULL) {
         queue->max_connections = fmax(allowed_queue_connections(queue) - 1, 0);
         queue->slow_until = service_clock() + SLOW_MS;
@@ -34,7 +34,7 @@ void slow_start_note_refusal(struct service *service, const char *binding, const
 }
 
 static double count_open_leases(struct service *service, const char *name) {
-    const struct name_entry *entry = *find_lease_name_entry(service, name);
+    const struct name_entry *entry = *names_find_link(service, name);
     const struct lease *leases = entry != NULL ? entry->leases : NULL;
 
     double count = 0;
@@ -44,10 +44,10 @@ static double count_open_leases(struct service *service, const char *name) {
     return count;
 }
 
-bool slow_start_delays_lease(struct service *service, const char *name_text,
-                             const struct lease_name *name) {
-    struct name_entry *queue = find_entry_of_queue(service, SLOW_START_NOTE, name->to.binding,
-                                                   name->site, /* add = */ false);
+bool slow_start_delay_lease_if_at_bound(struct service *service, const char *name_text,
+                                        const struct lease_name *name) {
+    struct name_entry *queue = names_find_queue_note(service, SLOW_START_NOTE, name->to.binding,
+                                                     name->site, /* add = */ false);
     if (queue == NULL || queue->slow_until <= service_clock()) {
         return false;
     }
@@ -63,7 +63,7 @@ bool slow_start_delays_lease(struct service *service, const char *name_text,
         return false;
     }
 
-    log_why_mail_waits(service, name_text,
-                       "the receiver refuses connections, so further ones begin slowly");
+    names_log_why_mail_waits(service, name_text,
+                             "the receiver refuses connections, so further ones begin slowly");
     return true;
 }

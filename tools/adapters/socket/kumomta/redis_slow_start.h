@@ -17,5 +17,5 @@ void slow_start_note_refusal(struct service *service, const char *binding, const
  * first call after a refusal also lowers the bound to the number of open leases.
  * @param name_text  the name of the lease, of which `name` is the parsed form
  * @return true: a further lease must wait */
-bool slow_start_delays_lease(struct service *service, const char *name_text,
-                             const struct lease_name *name);
+bool slow_start_delay_lease_if_at_bound(struct service *service, const char *name_text,
+                                        const struct lease_name *name);

@@ -118,9 +118,9 @@ static void drop_rate_from_name(char *name) {
 /* The Lua module asks whether a message may enter a ready queue. */
 static void answer_announced_mail(struct service *service, struct client *client, const char *name,
                                   const struct lease_name *parts) {
-    const bool waits = !ready_queue_admits_domain(service, parts->site, parts->to.domain);
+    const bool waits = !ready_queue_try_admit_mail(service, parts->site, parts->to.domain);
     if (waits) {
-        log_why_mail_waits(
+        names_log_why_mail_waits(
             service, name,
             "the domain is closed or has exhausted a rate limit, so its mail stays in "
             "the scheduled queue");
@@ -145,7 +145,7 @@ static double note_refusal_and_choose_delay_s(struct service *service, struct na
     if (entry->refused_at == 0) {
         entry->refused_at = service_clock();
     }
-    if (ready_queue_must_flush_after_refusal(service, queue, entry->leases)) {
+    if (ready_queue_flush_if_due_after_refusal(service, queue, entry->leases)) {
         return (double)parts->idle_s;
     }
 
@@ -160,7 +160,7 @@ static void count_or_delay_messages(struct service *service, struct client *clie
                                     const char *name, enum name_kind kind,
                                     const struct lease_name *parts, double quantity,
                                     struct slotshare_explanation *why, uint64_t *retry_ms) {
-    struct name_entry *entry = *find_lease_name_entry(service, name);
+    struct name_entry *entry = *names_find_link(service, name);
     const struct lease *lease = NULL;
     if (kind == NAME_SLOT && entry != NULL) {
         lease = find_counting_lease(service, entry->leases, client->pid);
@@ -174,7 +174,7 @@ static void count_or_delay_messages(struct service *service, struct client *clie
     if (lease != NULL) {
         queue = ready_queue_find_and_update(service, client->pid, parts, entry->leases, SILENT_MS);
     }
-    if (queue != NULL && ready_queue_must_flush(service, queue, entry->leases)) {
+    if (queue != NULL && ready_queue_flush_if_due(service, queue, entry->leases)) {
         append_delay(client, (double)parts->idle_s);
         return;
     }
@@ -195,9 +195,9 @@ static void count_or_delay_messages(struct service *service, struct client *clie
     const char *reason = "no slot has this name: unless this service has just "
                          "started, use it in additional_connection_limits, too";
     if (lease != NULL) {
-        reason = explain_refusal(service, result, why);
+        reason = names_explain_refusal(service, result, why);
     }
-    log_why_mail_waits(service, name, reason);
+    names_log_why_mail_waits(service, name, reason);
 
     if (result == SLOTSHARE_FULL) {
         append_delay(client,
@@ -261,7 +261,7 @@ void answer_cl_throttle(struct service *service, struct client *client, char **w
         redis_append_error(client, "not a rate: too slow");
         return;
     }
-    struct name_entry *entry = find_or_add_lease_name_entry(service, word[WORD_NAME]);
+    struct name_entry *entry = names_find_or_add(service, word[WORD_NAME]);
     if (entry == NULL) {
         redis_append_error(client, "too many names, or out of memory");
         return;

@@ -163,7 +163,7 @@ static bool host_is_in_list(const char *list, const char *host) {
 /* ---- counters ---- */
 
 enum {
-    COUNTERS_MAX = SITE_PARTS_MAX * SLOTSHARE_COUNTERS_MAX,
+    COUNTERS_MAX = SITE_SLOTS_MAX * SLOTSHARE_COUNTERS_MAX,
     SECTIONS_MAX = 64,         /* the bits of naming.sections */
     NAMINGS_MAX = SECTIONS_MAX /* each adds a section */
 };
@@ -619,7 +619,7 @@ static uint16_t fill_counter_batch(slotshare_counters *batch, const struct count
 /* The cluster counts refusals to find out how many slots a node wants, so ask `wanted` times. */
 static int acquire_batch(const struct search *search, const slotshare_counters *batch, int wanted,
                          struct site_slots *out) {
-    if (out->count >= SITE_PARTS_MAX) {
+    if (out->count >= SITE_SLOTS_MAX) {
         return TOO_MANY;
     }
 

@@ -133,7 +133,7 @@ char *child_run_and_capture_output(const char *const *arguments) {
     return text;
 }
 
-bool child_has_ended(pid_t pid, bool *succeeded) {
+bool child_collect_if_ended(pid_t pid, bool *succeeded) {
     int status = -1;
     const bool has_ended = waitpid(pid, &status, WNOHANG) != 0;
 

@@ -18,4 +18,4 @@ const char *child_last_error(void);
 /** Collect a command's exit status if it has ended, without waiting.
  * @param succeeded  set if it has ended; can be NULL
  * @return false: it still runs */
-bool child_has_ended(pid_t pid, bool *succeeded);
+bool child_collect_if_ended(pid_t pid, bool *succeeded);

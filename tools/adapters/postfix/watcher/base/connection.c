@@ -161,7 +161,7 @@ void connection_set_endpoints(struct connection *connection, const struct connec
     }
 }
 
-void connection_keep_duplicate_tcp_fd(struct connection *connection, int copy) {
+void connection_keep_tcp_copy(struct connection *connection, int copy) {
     events_close(&connection->tcp_copy);
     connection->tcp_copy = copy;
 }

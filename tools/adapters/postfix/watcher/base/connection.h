@@ -74,7 +74,7 @@ struct connection *connection_of_job(const struct job *job);
 void connection_set_endpoints(struct connection *connection, const struct connection_ends *ends);
 
 /** smtp(8) is about to leave it to tlsproxy(8). copy: becomes the connection's */
-void connection_keep_duplicate_tcp_fd(struct connection *connection, int copy);
+void connection_keep_tcp_copy(struct connection *connection, int copy);
 
 /** Make it the busy connection of a job, which thereby leaves any other one. */
 void connection_assign_to_job(struct connection *connection, struct job *job);

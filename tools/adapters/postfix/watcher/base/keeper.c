@@ -49,7 +49,7 @@ static bool has_connection_in_state(enum connection_state state) {
  * connections have.
  * @param slots_fd  the descriptor that owns the slots */
 static void run_keeper(int slots_fd) {
-    close_other_descriptors((const int[]){slots_fd, keeper.lifeline}, /* count = */ 2);
+    keeper_close_other_descriptors((const int[]){slots_fd, keeper.lifeline}, /* count = */ 2);
     (void)keeper_wait_for_lifeline_close(&keeper, /* timeout_ms = */ -1);
 
     (void)poll(NULL, 0, UNLISTED_MS); /* a connection that has just got its slot is in no row yet */

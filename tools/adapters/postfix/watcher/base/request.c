@@ -355,8 +355,8 @@ static void count_recipient(struct deferral deferrals[DEFERRALS_MAX], size_t *co
     }
 }
 
-void parse_postqueue_json_line(const char *line, size_t length,
-                               const struct listing_handlers *handlers) {
+void request_parse_listing_line(const char *line, size_t length,
+                                const struct listing_handlers *handlers) {
     struct deferral deferrals[DEFERRALS_MAX];
     struct listed_message message;
     size_t deferral_count = 0;

@@ -95,5 +95,5 @@ struct listing_handlers {
 };
 
 /** Parse one line of the listing. */
-void parse_postqueue_json_line(const char *line, size_t length,
-                               const struct listing_handlers *handlers);
+void request_parse_listing_line(const char *line, size_t length,
+                                const struct listing_handlers *handlers);

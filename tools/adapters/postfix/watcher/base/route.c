@@ -155,7 +155,7 @@ void route_refresh_limits(struct route *route, unsigned recipients, int max_age_
     }
 }
 
-uint64_t route_wait_queue_id(const struct route *route, const struct bound *bound) {
+uint64_t route_line_key(const struct route *route, const struct bound *bound) {
     if (bound_is_pace(bound) && route->is_paused) {
         /* The factor makes the order of the two hashes matter. */
         return bound->id + 3 * limits_hash_name(route->identity) + limits_hash_name(route->domain);

@@ -35,7 +35,7 @@ struct slotshare_connection route_connection_names(const struct route *route);
 /** Return the *line* in which this route waits for one of its limits: a number that is the same for
  * all mail that is served in the order of arrival. Bindings take turns for slots, so each has a
  * line of its own there. So has a paused stream at its pace. */
-uint64_t route_wait_queue_id(const struct route *route, const struct bound *bound);
+uint64_t route_line_key(const struct route *route, const struct bound *bound);
 
 /** Return the pace that holds this route's stream; NULL: none. */
 const struct bound *route_find_pace(const struct route *route);

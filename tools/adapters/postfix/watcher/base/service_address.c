@@ -100,7 +100,7 @@ static void find_sole_address_of_family(char *list, int family, bool takes_loopb
     (void)stpcpy(out, binds ? listed.first : "");
 }
 
-void service_read_addresses(const char *main_cf, const char *line, struct service *out) {
+void settings_read_service_addresses(const char *main_cf, const char *line, struct service *out) {
     static const struct {
         int family;
         const char *parameter, *protocol;
@@ -173,7 +173,7 @@ static void relate_services(struct settings *all, struct service *service,
     }
 }
 
-void services_choose_addresses(struct settings *all) {
+void settings_choose_service_addresses(struct settings *all) {
     const struct default_addresses found = find_default_source_addresses();
     const char *const defaults[FAMILIES] = {[IPV4] = found.ipv4, [IPV6] = found.ipv6};
     struct service *const end = all->service + all->service_count;

@@ -240,7 +240,7 @@ static bool parse_master_cf_service(const char *main_cf, char *line, int64_t pro
     size_t count = 0;
 
     *out = (struct service){.leader = NULL};
-    service_read_addresses(main_cf, line, out);
+    settings_read_service_addresses(main_cf, line, out);
 
     for (const char *word = strtok_r(line, " ", &rest); word != NULL && count <= COMMAND;
          word = strtok_r(NULL, " ", &rest)) {
@@ -286,7 +286,7 @@ static bool read_master_cf(const char *main_cf, char *master_cf, struct settings
     }
 
     if (out->service != NULL) {
-        services_choose_addresses(out);
+        settings_choose_service_addresses(out);
     }
     return out->service != NULL;
 }

@@ -67,10 +67,10 @@ extern const struct settings *settings;
 const char *settings_find_postconf_value(const char *lines, const char *name);
 
 /** Set `uses` and `local` from a line of `postconf -Mx` (service_address.c). */
-void service_read_addresses(const char *main_cf, const char *line, struct service *out);
+void settings_read_service_addresses(const char *main_cf, const char *line, struct service *out);
 
 /** After that, complete `local`, and set `address` and `leader` of each service. */
-void services_choose_addresses(struct settings *all);
+void settings_choose_service_addresses(struct settings *all);
 
 /** @return false: postconf has failed, and the settings stay */
 bool settings_load(void);

@@ -568,7 +568,7 @@ static bool handle_notification(struct job *job, struct connection *connection,
         /* "alias 0" brings a copy of the TCP socket. Any other cookie names the socket to tlsproxy.
          */
         if (request->cookie == 0 && is_busy) {
-            connection_keep_duplicate_tcp_fd(connection, copy);
+            connection_keep_tcp_copy(connection, copy);
             return true;
         }
         connection_assign_to_job(connection, job);

@@ -201,7 +201,7 @@ static void refresh_candidate_limits(struct job *job) {
 }
 
 static bool backlog_goes_first(const struct route *route) {
-    if (backlog_is_waiting_for_route(route) == PRESSURE_ACUTE) {
+    if (backlog_pressure_on_route(route) == PRESSURE_ACUTE) {
         return true;
     }
     return backlog_saves_capacity_of(route);

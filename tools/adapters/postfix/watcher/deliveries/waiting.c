@@ -169,7 +169,7 @@ static bool must_wait_to_avoid_bounce(const struct job *job, const struct route 
     }
 
     const bool is_clogged =
-        listing_active_queue_pressure() == PRESSURE_ACUTE || route_sender_is_over_own_limit(route);
+        listing_poll_pressure() == PRESSURE_ACUTE || route_sender_is_over_own_limit(route);
     if (!waiting_has_slow_limit(job, route)) {
         return true;
     }
@@ -198,11 +198,11 @@ static bool would_clog_active_queue(const struct job *job, const struct route *r
         return job_would_block_other_senders(job, route);
     }
 
-    if (listing_active_queue_pressure() == PRESSURE_ACUTE &&
+    if (listing_poll_pressure() == PRESSURE_ACUTE &&
         waiting_has_other_waiters(job, route, WAITERS_OF_SERVICE)) {
         return true;
     }
-    return backlog_is_waiting_for_route(route) != PRESSURE_NONE;
+    return backlog_pressure_on_route(route) != PRESSURE_NONE;
 }
 
 static bool job_may_keep_waiting(const struct job *job, const struct route *route) {

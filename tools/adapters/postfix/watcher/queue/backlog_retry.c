@@ -82,7 +82,7 @@ static void start_retry(struct deferred *message, const struct route *route) {
                             .recipients = message->recipients,
                             .expires_at = now + ARRIVAL_MS};
     for (unsigned i = 0; i < retry->line_count; i++) {
-        retry->line[i] = route_wait_queue_id(route, &route->limits.bound[i]);
+        retry->line[i] = route_line_key(route, &route->limits.bound[i]);
     }
 
     flush_message(message->queue_id);
@@ -267,7 +267,7 @@ static bool retry_fits_process_budget(const struct route *route, const struct bo
 /* ---- mail outside a line ---- */
 
 static const struct line *find_line_of(const struct route *route, const struct bound *bound) {
-    return lanes_find_line(route_wait_queue_id(route, bound));
+    return lanes_find_line(route_line_key(route, bound));
 }
 
 /* Small messages may pass a large one until it would have fitted without them. From then on, the
@@ -288,7 +288,7 @@ bool backlog_saves_capacity_of(const struct route *route) {
     return false;
 }
 
-enum pressure backlog_is_waiting_for_route(const struct route *route) {
+enum pressure backlog_pressure_on_route(const struct route *route) {
     if (listing_pressure() == PRESSURE_NONE || segment_limits_depend_on_sender()) {
         return PRESSURE_NONE;
     }
@@ -350,7 +350,7 @@ static uint64_t find_line_without_limit(const struct deferred *message, const st
 static struct obstacle obstacle_at_limit(const struct place *place, const struct route *route,
                                          const struct bound *bound) {
     const unsigned recipients = place->message->recipients;
-    const uint64_t line_key = route_wait_queue_id(route, bound);
+    const uint64_t line_key = route_line_key(route, bound);
 
     /* A message keeps its turn for a slot while it waits for another limit. Otherwise, it could go
      * back and forth between two busy lines for ever. */

@@ -92,7 +92,7 @@ static void note_old_message(const struct listed_message *message, int64_t lifet
     }
 }
 
-void expiry_note_queued_message(const struct listed_message *message) {
+void expiry_note_message(const struct listed_message *message) {
     enum { AHEAD_S = 600 }; /* much longer than the pause between two listings */
     const int64_t age_s = time(NULL) - message->arrival;
     const int64_t lifetime_s =
@@ -108,7 +108,7 @@ void expiry_note_queued_message(const struct listed_message *message) {
     }
 }
 
-void expiry_on_queue_listing_end(void) {
+void expiry_end_listing(void) {
     if (endangered.count == 0) {
         problem_clear(PROBLEM_EXPIRY);
     } else {

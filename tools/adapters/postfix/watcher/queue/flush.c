@@ -62,7 +62,7 @@ static void start_command(struct flush *flush) {
  * socket. */
 static void collect_command(struct flush *flush) {
     bool succeeded = false;
-    if (flush->command > 0 && !child_has_ended(flush->command, &succeeded)) {
+    if (flush->command > 0 && !child_collect_if_ended(flush->command, &succeeded)) {
         return;
     }
 

@@ -22,7 +22,7 @@
 #include "tools/adapters/postfix/watcher/queue/table.h"
 
 struct line {
-    struct keyed keyed; /**< for a limit: by route_wait_queue_id() */
+    struct keyed keyed; /**< for a limit: by route_line_key() */
     TAILQ_ENTRY(line) link;
     TAILQ_HEAD(lane_list, lane) first, others; /**< its lanes with priority, and without */
     unsigned first_turns;                      /**< the turns that `first` has had in a row */

@@ -38,7 +38,7 @@ pid_t postfix_find_daemon(pid_t master, const char *const *names) {
     char name[COMM_BYTES];
     size_t count = 0;
 
-    (void)add_children_of_process(master, children, &count, CHILDREN_MAX);
+    (void)children_append_to_list(master, children, &count, CHILDREN_MAX);
     for (size_t i = 0; i < count; i++) {
         (void)read_proc_pid_file(children[i], "comm", name, sizeof name);
         name[strcspn(name, "\n")] = '\0';

@@ -65,7 +65,7 @@ enum pressure listing_pressure(void) {
     return pressure;
 }
 
-enum pressure listing_active_queue_pressure(void) {
+enum pressure listing_poll_pressure(void) {
     if (segment_limits_depend_on_sender()) {
         return PRESSURE_NONE;
     }
@@ -100,7 +100,7 @@ static void on_message(const struct listed_message *message) {
     }
 
     backlog_note_message(message);
-    expiry_note_queued_message(message);
+    expiry_note_message(message);
     census_note_message(message);
 }
 
@@ -116,7 +116,7 @@ static void on_deferral(const struct deferral *listed) {
 
 static void on_end(bool succeeded) {
     backlog_end_listing(succeeded);
-    expiry_on_queue_listing_end();
+    expiry_end_listing();
     census_end_listing(succeeded, listing.began_at);
 
     if (!succeeded) {

@@ -37,8 +37,8 @@ int64_t lifetimes_of_bounces_s(void);
 
 /** Note each message of a listing of the queue, and then its end, which warns of mail that a limit
  * has held back for most of its lifetime. */
-void expiry_note_queued_message(const struct listed_message *message);
-void expiry_on_queue_listing_end(void);
+void expiry_note_message(const struct listed_message *message);
+void expiry_end_listing(void);
 
 /** Had the present master(8) started by then? time_s: seconds since 1970 */
 bool postfix_was_running_at(int64_t time_s);
@@ -97,11 +97,11 @@ enum pressure {
 
 /** Return the pressure, or PRESSURE_NONE if the limits depend on senders. Each call also notes that
  * mail waits, so that the queue is listed often enough to keep the result current. */
-enum pressure listing_active_queue_pressure(void);
+enum pressure listing_poll_pressure(void);
 
 /** Return the pressure if deferred mail stands in line for a limit of this route, and otherwise
  * PRESSURE_NONE. */
-enum pressure backlog_is_waiting_for_route(const struct route *route);
+enum pressure backlog_pressure_on_route(const struct route *route);
 
 /** Must new mail leave a limit of this route to a large message in the deferred queue? */
 bool backlog_saves_capacity_of(const struct route *route);

@@ -75,7 +75,7 @@ static void parse_complete_lines(ssize_t new_bytes) {
         if (newline == NULL) {
             break;
         }
-        parse_postqueue_json_line(line, (size_t)(newline - line), scan.handlers);
+        request_parse_listing_line(line, (size_t)(newline - line), scan.handlers);
         line = newline + 1;
         unsearched = line;
     }
