@@ -243,12 +243,20 @@ struct quarantine {
     uint32_t bound;
 };
 
-/** An offline note, as in core_offline. */
+/** The offline note that a member confirms, as in core_offline. */
 struct offline {
     uint64_t id, members, at_base_share;
     int64_t since;
     bool reported;
-    bool complete; /* at a member: it has all numbers. At a coordinator: all members confirm it */
+    bool has_numbers; /* all numbers have arrived; until then, only `id` and `members` are set */
+};
+
+/** The offline note that a coordinator has received in a join, as in core_offline. */
+struct inherited_note {
+    uint64_t id, members, at_base_share;
+    int64_t since;
+    bool reported;
+    bool is_trusted; /* all members that it does not list still confirm it */
 };
 
 /** The coordinator takes over what dead members have borrowed, once before their removal. */
@@ -300,8 +308,8 @@ struct quota_state {
     uint64_t unheard;       /* members that a downtime note can name */
 
     /* Only on the coordinator: */
-    struct offline inherited;      /* the note from before its leadership */
-    struct core_offline published; /* the note in its last allocation message */
+    struct inherited_note inherited; /* the note from before its leadership */
+    struct core_offline published;   /* the note in its last allocation message */
     struct inheritance_from_dead from_dead;
     bool usage_known; /* update_quota_usage_known() has returned true in this leadership */
 };

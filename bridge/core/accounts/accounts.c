@@ -8,6 +8,14 @@
  * Accounts live in memory, and end with the leadership, so a new one begins with the whole limit
  * as unaccounted.
  *
+ * The *entry* of a member has four numbers of slots:
+ *
+ *     share        the newest grant
+ *     outstanding  the most that it can hold; above a lowered share until the slots have drained
+ *     held         the most that it can hold while it keeps its proposal and its session. Only
+ *                  this counts against a lower limit that is pending, or against a throttle
+ *     in_use       its usage as it last reported it, which is no bound
+ *
  * A silent member is first *lost*: its session has expired. Later it is *gone*: it can hold only
  * its *reserve*, the small share that needs no session. What it has sent under a rate limit
  * counts for one more window.
@@ -175,6 +183,9 @@ bool rate_shares_will_change(const struct core *core, const struct counter *coun
     return local_window_ms(counter) != 0 && local_limit_changes(core, counter);
 }
 
+/* Rule 45: return what a member can hold once it learns that a higher limit was committed. Without
+ * a session, it gets its new reserve. With one, it gets its new base share, unless it has stored a
+ * share that was granted after its proposal: the commit leaves such a share as it is. */
 int32_t account_min_share_after_raise(const struct core *core, const struct account *account,
                                       const struct account_entry *entry) {
     uint64_t member = entry->peer->hash;
@@ -238,18 +249,29 @@ void account_reclaim_lent_reserve(struct core *core, struct account *account,
                                                             /* pending = */ true));
     }
 
-    if (entry->peer != NULL && entry->outstanding < reserve) {
+    const bool reserve_is_lent = entry->peer != NULL && entry->outstanding < reserve;
+    if (reserve_is_lent) {
         entry->outstanding = reserve;
         account->excess_is_expected = true;
-    } else if (!account_has_lower_grant_limit(account)) {
-        return;
     }
 
-    account->recall_due = core_earlier(account->recall_due, return_due);
-    account_mark_dirty(core, account);
+    /* The entry does not show what is lent of a lower limit, so that always gets a deadline. */
+    if (reserve_is_lent || account_has_lower_grant_limit(account)) {
+        account->recall_due = core_earlier(account->recall_due, return_due);
+        account_mark_dirty(core, account);
+    }
 }
 
-/* ---- rate limits: events count even if no member reports them ---- */
+/* ---- rate limits: events count even if no member reports them ----
+ *
+ * `unaccounted` must not shrink while it may stand for events that no entry has. The predicates
+ * below ask about different things:
+ *
+ *     usage_may_predate_segment()  a member: can it have forgotten its own events?
+ *     account_may_miss_usage()     the time: can events from before the election still count?
+ *     entry_may_lack_usage()       a member: can it have events that it has not reported here?
+ *     must_keep_unaccounted()      the conclusion for one account, from the time and all members
+ */
 
 /* Rules 42 and 57: a member whose segment is younger than the window does not know what it sent
  * before, unless it has stored that usage and still has its disk. */
@@ -283,19 +305,27 @@ bool account_may_miss_usage(const struct core *core, uint64_t now, const struct 
     return window_precedes_election(core, now, counter);
 }
 
-/* Return true if the accounts can lack events of this member. Rule 60: a member that has omitted
- * quotas from its lists must first send a record of this one. */
-static bool member_usage_may_be_unreported(const struct core *core, uint64_t now,
-                                           const struct account *account,
-                                           const struct counter *counter, const struct peer *peer,
-                                           bool trusts_note) {
-    const bool is_in_note =
-        trusts_note && counter->usage_stored && offline_note_covers_member(core, peer);
+/* Return true if a member that holds shares has not joined, or can have forgotten events. */
+static bool history_is_unknown(uint64_t now, const struct counter *counter,
+                               const struct peer *peer) {
+    if (peer->lead.state == PEER_NONE) {
+        return false;
+    }
+    return peer->lead.joined == CORE_JOIN_NO || usage_may_predate_segment(now, counter, peer);
+}
 
-    if (peer->lead.state != PEER_NONE && !is_in_note) {
-        if (peer->lead.joined == CORE_JOIN_NO || usage_may_predate_segment(now, counter, peer)) {
-            return true;
-        }
+/* Return true if the account can lack events of this member. Rule 60: a member that has omitted
+ * quotas from its lists must first send a record of this one.
+ * @param note_suffices  the inherited offline note bounds the usage of the members that it covers
+ */
+static bool entry_may_lack_usage(const struct core *core, uint64_t now,
+                                 const struct account *account, const struct counter *counter,
+                                 const struct peer *peer, bool note_suffices) {
+    const bool is_bounded_by_note =
+        note_suffices && counter->usage_stored && offline_note_covers_member(core, peer);
+
+    if (!is_bounded_by_note && history_is_unknown(now, counter, peer)) {
+        return true;
     }
     if (!peer->holds || !member_has_unlisted_quotas(core, peer)) {
         return false;
@@ -306,8 +336,8 @@ static bool member_usage_may_be_unreported(const struct core *core, uint64_t now
 
 /* Return true if events of this rate limit can count that no member has reported in this
  * leadership. Rules 42 and 44: such events must stay in `unaccounted`. */
-static bool usage_may_be_unreported(const struct core *core, uint64_t now,
-                                    const struct account *account) {
+static bool must_keep_unaccounted(const struct core *core, uint64_t now,
+                                  const struct account *account) {
     const struct counter *counter = account->counter;
 
     if (local_window_ms(counter) == 0) {
@@ -317,20 +347,19 @@ static bool usage_may_be_unreported(const struct core *core, uint64_t now,
         return true;
     }
 
-    const bool raises = limit_rises_before_commit(core, counter);
-    const bool earlier_usage_counts = raises ? window_precedes_election(core, now, counter)
-                                             : account_may_miss_usage(core, now, counter);
+    const bool limit_rises = limit_rises_before_commit(core, counter);
+    const bool earlier_usage_counts = limit_rises ? window_precedes_election(core, now, counter)
+                                                  : account_may_miss_usage(core, now, counter);
     if (!earlier_usage_counts) {
         return false;
     }
 
     /* Rule 45: unless an offline note includes the reports of its members, it can lack what they
      * sent before a limit was lowered. That matters for a raise, as long as such mail counts. */
-    const bool trusts_note =
-        !raises || core->quota.inherited.reported || offline_usage_has_expired(core, now, counter);
+    const bool note_suffices = !limit_rises || core->quota.inherited.reported ||
+                               offline_usage_has_expired(core, now, counter);
     for (int i = 0; i < core->peers; i++) {
-        if (member_usage_may_be_unreported(core, now, account, counter, &core->peer[i],
-                                           trusts_note)) {
+        if (entry_may_lack_usage(core, now, account, counter, &core->peer[i], note_suffices)) {
             return true;
         }
     }
@@ -358,7 +387,7 @@ static void lower_unaccounted_slots(const struct core *core, uint64_t now,
                                     struct account *account) {
     const bool awaits_members =
         !coordinator_knows_all_members(core) && !all_unknown_members_are_gone(core, account);
-    if (awaits_members || usage_may_be_unreported(core, now, account)) {
+    if (awaits_members || must_keep_unaccounted(core, now, account)) {
         return;
     }
 
@@ -404,22 +433,39 @@ static bool members_may_have_borrowed_slots(const struct core *core,
 
 /* Rule 47: an account keeps a higher grant limit until the members hold no more than the next one
  * allows. Rule 50: it keeps a lower one until the borrowed slots are back. */
-void account_set_grant_limit(struct core *core, uint64_t now, struct account *account, bool fits) {
-    int32_t committed_limit = account->counter->limit.slots;
-    int32_t next_limit = members_may_have_borrowed_slots(core, account)
-                             ? account->grant_limit
-                             : account_next_grant_limit(core, account->counter);
+static void choose_grant_limit(const struct core *core, uint64_t now, struct account *account,
+                               int32_t committed_limit, bool fits_next_limit) {
+    const int32_t next_limit = members_may_have_borrowed_slots(core, account)
+                                   ? account->grant_limit
+                                   : account_next_grant_limit(core, account->counter);
 
     if (next_limit > core_max(account->grant_limit, committed_limit)) {
         account_raise_grant_limit(account, next_limit);
         lower_unaccounted_slots(core, now, account);
-    } else if (fits || account->grant_limit <= committed_limit) {
+    } else if (fits_next_limit || account->grant_limit <= committed_limit) {
         account->grant_limit = next_limit;
     }
+}
 
+/* Rule 47: `announced` is the grant limit that all members with a session know of, and only slots
+ * up to it are granted. It falls with the grant limit at once, but rises only when all have stored
+ * the higher one. */
+static void update_announced_limit(const struct core *core, uint64_t now, struct account *account) {
     if (account->announced >= account->grant_limit || all_stored_grant_limit(core, now, account)) {
         account->announced = account->grant_limit;
     }
+}
+
+/* Bring the grant limit up to date, and the two things that follow from it: `announced`, and
+ * `raised_at`, the last time at which any higher limit was in use before its commit.
+ * @param fits_next_limit  the account has a grant limit, and account_free_slots() is not negative
+ */
+void account_set_grant_limit(struct core *core, uint64_t now, struct account *account,
+                             bool fits_next_limit) {
+    const int32_t committed_limit = account->counter->limit.slots;
+
+    choose_grant_limit(core, now, account, committed_limit, fits_next_limit);
+    update_announced_limit(core, now, account);
     if (account->grant_limit > committed_limit) {
         core->change.raised_at = now;
     }
@@ -571,6 +617,7 @@ static int32_t assume_share_of_unreported_member(const struct core *core, uint64
     return accounted;
 }
 
+/* This cannot fail, because there is room for an account of each key. */
 struct account *account_find_or_create(struct core *core, uint64_t now, uint32_t key) {
     struct counter *counter = &core->counter[key];
 
@@ -620,9 +667,11 @@ struct account *account_find_or_create(struct core *core, uint64_t now, uint32_t
     return account;
 }
 
+/* The last account moves into the gap, so pointers to it become invalid. */
 void account_drop(struct core *core, struct account *account) {
     struct account *last = &core->lead.account[--core->lead.accounts];
 
+    /* If `account` is the last one, both lines set the same pointer, and NULL must win. */
     last->counter->account = account;
     account->counter->account = NULL;
     *account = *last;

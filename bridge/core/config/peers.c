@@ -69,6 +69,7 @@ static void learn_members_declared_dead(struct core *core, uint64_t now,
     }
 }
 
+/* The sender must be a peer. core_on_heartbeat() has dropped the messages of others. */
 void peers_on_heartbeat(struct core *core, uint64_t now, const struct core_heartbeat *heartbeat) {
     struct peer *peer = &core->peer[core_find_peer(core, heartbeat->from)];
 

@@ -63,6 +63,7 @@ static void store_reported_configs(struct core *core, uint64_t now,
     peer->lead.ready = heartbeat->ready;
     peer->lead.ready_digest = heartbeat->ready_digest;
 
+    /* The promise is taken from any heartbeat, but all that follows only from the newest. */
     const bool is_newest =
         peer->last.boot == heartbeat->boot && peer->last.sequence == heartbeat->sequence;
     if (!is_newest && peer->hash != core->self) {

@@ -45,7 +45,7 @@ static bool may_have_lent_unlisted_quota(const struct core_heartbeat *heartbeat,
 static int32_t slots_accounted_for_by_join(const struct core_heartbeat *heartbeat,
                                            const struct account *account,
                                            const struct account_entry *entry) {
-    const int32_t held = entry->outstanding;
+    const int32_t outstanding = entry->outstanding;
     const int32_t reported = account->join_record != NULL ? slots_reported_by_member(account) : 0;
     const bool is_rate = local_window_ms(account->counter) != 0;
 
@@ -63,7 +63,7 @@ static int32_t slots_accounted_for_by_join(const struct core_heartbeat *heartbea
      * unknown members may have the rest. */
     const bool may_have_freed_slots =
         heartbeat->proposed != 0 || (is_rate && account->join_record != NULL);
-    return may_have_freed_slots ? MIN(reported, held) : held;
+    return may_have_freed_slots ? MIN(reported, outstanding) : outstanding;
 }
 
 /* Remove from `unaccounted` what a member holds that was unknown until this join. Rule 47: a join
@@ -75,8 +75,10 @@ static void subtract_from_unaccounted(struct core *core, const struct core_heart
     if (peer_is_unknown_to_coordinator(entry->peer)) {
         reserves_of_others -= entry->reserve;
     }
-    const int32_t held = slots_accounted_for_by_join(heartbeat, account, entry);
+    const int32_t accounted = slots_accounted_for_by_join(heartbeat, account, entry);
 
+    /* `unaccounted_raised` is what the last step below has added at an earlier join, for reserves
+     * that may be lent. Take it out, because that step is repeated without this member. */
     account->unaccounted -= account->unaccounted_raised;
     account->unaccounted_raised = 0;
     if (heartbeat->join == CORE_JOIN_VALID && account->join_record != NULL) {
@@ -87,10 +89,10 @@ static void subtract_from_unaccounted(struct core *core, const struct core_heart
     /* Of a rate limit, what was sent under an earlier limit may exceed the present one. */
     const bool may_exceed_limit =
         account->counter->limit.observed || local_window_ms(account->counter) != 0;
-    if (account->unaccounted < held && !may_exceed_limit && !core_any_config_pending(core)) {
+    if (account->unaccounted < accounted && !may_exceed_limit && !core_any_config_pending(core)) {
         core->stats.unaccounted_negative++;
     }
-    account->unaccounted -= held;
+    account->unaccounted -= accounted;
 
     /* The other unknown members have at least their reserves. */
     if (account->unaccounted < reserves_of_others) {
@@ -135,68 +137,87 @@ static int32_t min_slots_after_join(const struct core *core, const struct core_h
     return min_slots;
 }
 
+/* The join that is being counted. */
+struct join {
+    const struct core_heartbeat *heartbeat;
+    const struct peer *peer; /* its sender */
+    bool new_boot;           /* its host has booted since its last heartbeat */
+};
+
+/* What a join says that its member can hold of one counter, as in struct account_entry. */
+struct holdings {
+    int32_t outstanding, held;
+};
+
 /* Update the entry of a member that was known before this join. Its numbers fall only if its
  * session has certainly ended, because only then does the join list all that it holds. */
-static void update_entry_of_known_member(uint64_t now, const struct core_heartbeat *heartbeat,
-                                         const struct peer *peer, bool new_boot,
+static void update_entry_of_known_member(uint64_t now, const struct join *join,
                                          const struct account *account, struct account_entry *entry,
-                                         int32_t outstanding, int32_t held) {
-    const bool session_has_ended = new_boot || peer->lead.state == PEER_LOST ||
-                                   peer->lead.state == PEER_GONE || heartbeat->leaving;
-    const bool may_have_used_more =
-        outstanding <= entry->outstanding && usage_may_predate_segment(now, account->counter, peer);
+                                         const struct holdings *joined) {
+    const struct peer *peer = join->peer;
+    const bool session_has_ended = join->new_boot || peer->lead.state == PEER_LOST ||
+                                   peer->lead.state == PEER_GONE || join->heartbeat->leaving;
+    const bool may_have_used_more = joined->outstanding <= entry->outstanding &&
+                                    usage_may_predate_segment(now, account->counter, peer);
 
-    if ((session_has_ended && !may_have_used_more) || outstanding > entry->outstanding) {
-        entry->outstanding = outstanding;
+    if ((session_has_ended && !may_have_used_more) || joined->outstanding > entry->outstanding) {
+        entry->outstanding = joined->outstanding;
     }
-    entry->held = session_has_ended ? held : core_max(entry->held, held);
+    entry->held = session_has_ended ? joined->held : core_max(entry->held, joined->held);
 }
 
-/* Count what a joining member holds of one counter. Rules 29 and 31: if the join has no record of
- * it, the member holds its base share, or only its reserve if it has no session. */
-static void account_for_joining_member(struct core *core, uint64_t now,
-                                       const struct core_heartbeat *heartbeat,
-                                       const struct peer *peer, bool new_boot,
+/* Find what a join states about one counter. Rules 29 and 31: if it has no record of it, the
+ * member holds its base share, or only its reserve if it has no session. */
+static void read_stated_holdings(const struct core *core, const struct join *join,
+                                 const struct account *account, const struct account_entry *entry,
+                                 bool in_session, struct holdings *stated) {
+    if (account->join_record != NULL) {
+        stated->outstanding = core_clamp(account->join_record->held);
+        stated->held = stated->outstanding;
+    } else if (in_session) {
+        stated->outstanding = entry->base_share;
+        stated->held = account_base_share(core, account, join->peer);
+    } else {
+        stated->outstanding = entry->reserve;
+        stated->held = 0;
+    }
+}
+
+/* Count what a joining member holds of one counter. */
+static void account_for_joining_member(struct core *core, uint64_t now, const struct join *join,
                                        struct account *account) {
+    const struct core_heartbeat *heartbeat = join->heartbeat;
+    const struct peer *peer = join->peer;
     struct account_entry *entry = account_entry(core, account, peer);
     const struct core_record *record = account->join_record;
     const bool in_session = heartbeat->join == CORE_JOIN_VALID;
 
-    int32_t outstanding;
-    int32_t held;
-    if (record != NULL) {
-        outstanding = core_clamp(record->held);
-        held = outstanding;
-    } else if (in_session) {
-        outstanding = entry->base_share;
-        held = account_base_share(core, account, peer);
-    } else {
-        outstanding = entry->reserve;
-        held = 0;
-    }
+    struct holdings joined;
+    read_stated_holdings(core, join, account, entry, in_session, &joined);
 
+    /* Add what the member can come to hold although the join does not state it. */
     if (in_session) {
-        outstanding =
-            core_max(outstanding, min_slots_after_join(core, heartbeat, peer, account, entry));
+        joined.outstanding = core_max(joined.outstanding,
+                                      min_slots_after_join(core, heartbeat, peer, account, entry));
     } else {
         /* Rule 39: a member without a session will regain its whole reserve. */
-        outstanding = core_max(outstanding, entry->reserve);
-        outstanding =
-            add_usage_omitted_from_join(core, heartbeat, peer, account, entry, outstanding);
+        joined.outstanding = core_max(joined.outstanding, entry->reserve);
+        joined.outstanding =
+            add_usage_omitted_from_join(core, heartbeat, peer, account, entry, joined.outstanding);
     }
 
     entry->share_stored = false;
     if (entry->peer == NULL) {
+        /* The member was unknown, so `unaccounted` has stood for its slots until now. */
         entry->peer = peer;
-        entry->outstanding = outstanding;
-        entry->held = held;
+        entry->outstanding = joined.outstanding;
+        entry->held = joined.held;
         subtract_from_unaccounted(core, heartbeat, account, entry);
     } else {
         if (!in_session) {
             account_reclaim_lent_reserve(core, account, peer);
         }
-        update_entry_of_known_member(now, heartbeat, peer, new_boot, account, entry, outstanding,
-                                     held);
+        update_entry_of_known_member(now, join, account, entry, &joined);
     }
     entry->usage_still_counts = false;
 
@@ -213,17 +234,20 @@ static void account_for_joining_member(struct core *core, uint64_t now,
 /* Count what a member holds of all contended counters, and of those that it reports. */
 void join_count_held_slots(struct core *core, uint64_t now, const struct core_heartbeat *heartbeat,
                            const struct peer *peer, bool new_boot) {
+    const struct join join = {.heartbeat = heartbeat, .peer = peer, .new_boot = new_boot};
+
     for (uint32_t i = 0; i < core->lead.accounts; i++) {
         core->lead.account[i].join_record = NULL;
     }
 
+    /* There is room for an account of each key, so creating one cannot fail. */
     for (uint32_t i = 0; i < heartbeat->records; i++) {
         account_find_or_create(core, now, heartbeat->record[i].key)->join_record =
             &heartbeat->record[i];
     }
 
     for (uint32_t i = 0; i < core->lead.accounts; i++) {
-        account_for_joining_member(core, now, heartbeat, peer, new_boot, &core->lead.account[i]);
+        account_for_joining_member(core, now, &join, &core->lead.account[i]);
     }
 }
 
@@ -234,13 +258,13 @@ void join_count_held_slots(struct core *core, uint64_t now, const struct core_he
 static int32_t reserve_not_lent_out(const struct core_heartbeat *heartbeat,
                                     const struct account *account,
                                     const struct account_entry *entry) {
-    int32_t held =
+    int32_t claimed =
         account->join_record != NULL ? slots_reported_by_member(account) : entry->base_share;
 
     if (heartbeat->join != CORE_JOIN_VALID) {
         return 0; /* what it reports may have drained since */
     }
-    return may_have_lent_unlisted_quota(heartbeat, account) ? 0 : core_min(held, entry->reserve);
+    return may_have_lent_unlisted_quota(heartbeat, account) ? 0 : core_min(claimed, entry->reserve);
 }
 
 /* Rule 50: return the most that an admission gives of a lower grant limit, which is the new base
@@ -266,16 +290,22 @@ static void assume_usage_of_lost_state(const struct account *account, struct acc
     }
 }
 
+static const struct account *account_at(const struct core *core, uint32_t index) {
+    return &core->lead.account[index];
+}
+
 /* Rule 17: an admission gives the member what it holds, and raises that to its base share as far as
  * slots are free. Rule 47: slots of a higher limit count as free only once that is announced. */
 static void choose_admission_share(struct core *core, const struct core_heartbeat *heartbeat,
-                                   uint32_t account_index, struct account_entry *entry) {
-    const int64_t grantable = account_grantable_slots(core, &core->lead.account[account_index]);
+                                   uint32_t index, struct account_entry *entry) {
+    const int64_t grantable = account_grantable_slots(core, account_at(core, index));
     /* Without a session, `outstanding` can be the reserve of a higher limit. */
     const bool in_session = heartbeat->join == CORE_JOIN_VALID;
     const int64_t free_slots =
-        in_session ? account_free_slots(core, &core->lead.account[account_index]) : grantable;
+        in_session ? account_free_slots(core, account_at(core, index)) : grantable;
 
+    /* Free slots are sums over all members, and so have 64 bits, for which core_min() is too
+     * narrow. The casts are safe, because each result is bounded by a number of the entry. */
     const int64_t below_base_share = entry->base_share - entry->outstanding;
     const int64_t increase = MIN(below_base_share, grantable);
     if (increase > 0) {
@@ -288,8 +318,7 @@ static void choose_admission_share(struct core *core, const struct core_heartbea
          * and was granted again. So count it, but do not grant it. In a session, the member keeps
          * what it has of its reserve. */
         const int64_t fitting = entry->outstanding + free_slots;
-        const int32_t guaranteed =
-            reserve_not_lent_out(heartbeat, &core->lead.account[account_index], entry);
+        const int32_t guaranteed = reserve_not_lent_out(heartbeat, account_at(core, index), entry);
         const int64_t share = MAX(fitting, guaranteed);
         entry->share = (int32_t)MIN(share, entry->outstanding);
     }
@@ -298,37 +327,33 @@ static void choose_admission_share(struct core *core, const struct core_heartbea
 /* Rule 20: return the most that an admission gives of a throttled limit. A base share is a part of
  * the whole limit, and others may have all of the throttled one. So the member gets only what it
  * already holds in a session. */
-static int32_t admission_share_under_throttle(const struct core *core,
-                                              const struct core_heartbeat *heartbeat,
-                                              uint32_t account_index) {
-    if (heartbeat->join != CORE_JOIN_VALID ||
-        core->lead.account[account_index].join_record == NULL) {
+static int32_t admission_share_under_throttle(const struct core_heartbeat *heartbeat,
+                                              const struct account *account) {
+    if (heartbeat->join != CORE_JOIN_VALID || account->join_record == NULL) {
         return 0;
     }
-    return slots_reported_by_member(&core->lead.account[account_index]);
+    return slots_reported_by_member(account);
 }
 
 /* Make the grant that the admission carries for the account with this index. */
 static void grant_at_admission(struct core *core, const struct core_heartbeat *heartbeat,
-                               const struct peer *peer, uint32_t account_index) {
-    const struct lead_state *lead = &core->lead;
-    struct account_entry *entry = account_entry(core, &lead->account[account_index], peer);
+                               const struct peer *peer, uint32_t index) {
+    struct account_entry *entry = account_entry(core, account_at(core, index), peer);
 
-    choose_admission_share(core, heartbeat, account_index, entry);
-    if (account_has_lower_grant_limit(&lead->account[account_index])) {
-        entry->share =
-            core_min(entry->share,
-                     admission_share_under_lower_limit(core, &lead->account[account_index], peer));
+    choose_admission_share(core, heartbeat, index, entry);
+    if (account_has_lower_grant_limit(account_at(core, index))) {
+        entry->share = core_min(
+            entry->share, admission_share_under_lower_limit(core, account_at(core, index), peer));
     }
-    if (account_max_for_live_members(core, &lead->account[account_index]) != NO_CAP) {
-        entry->share =
-            core_min(entry->share, admission_share_under_throttle(core, heartbeat, account_index));
+    if (account_max_for_live_members(core, account_at(core, index)) != NO_CAP) {
+        entry->share = core_min(entry->share,
+                                admission_share_under_throttle(heartbeat, account_at(core, index)));
     }
-    if (peer->lead.lost_state && lead->account[account_index].counter->usage_stored) {
-        assume_usage_of_lost_state(&lead->account[account_index], entry);
+    if (peer->lead.lost_state && account_at(core, index)->counter->usage_stored) {
+        assume_usage_of_lost_state(account_at(core, index), entry);
     }
 
-    account_assign_grant_number(core, &lead->account[account_index], entry);
+    account_assign_grant_number(core, account_at(core, index), entry);
     entry->resend_due = CORE_NEVER; /* sent with the admission */
 }
 

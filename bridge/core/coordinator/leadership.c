@@ -33,7 +33,7 @@ void coordinator_assume_leadership(struct core *core, uint64_t now) {
     core->lead.since = now;
 
     core->quota.usage_known = false;
-    core->quota.inherited = (struct offline){.id = 0};
+    core->quota.inherited = (struct inherited_note){.id = 0};
     core->quota.published = (struct core_offline){.id = 0};
     core->quota.from_dead = (struct inheritance_from_dead){.began = 0};
 

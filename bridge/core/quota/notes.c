@@ -91,7 +91,7 @@ void notes_forget_leaving_holders(struct core *core) {
 void notes_reset_for_new_epoch(struct core *core) {
     offline_withdraw_confirmation(core);
     core->quota.unheard = 0;
-    core->quota.inherited = (struct offline){.id = 0};
+    core->quota.inherited = (struct inherited_note){.id = 0};
     core->quota.published = (struct core_offline){.id = 0};
     core->quota.from_dead = (struct inheritance_from_dead){.began = 0};
     core->notes_dirty = true;
@@ -102,7 +102,7 @@ void core_notes(const struct core *core, uint64_t now, struct core_notes *out) {
                                .served = notes_past_share_holders(core),
                                .offline_id = core->quota.offline.id,
                                .offline_members = core->quota.offline.members,
-                               .offline_complete = core->quota.offline.complete,
+                               .offline_complete = core->quota.offline.has_numbers,
                                .offline_at_base_share = core->quota.offline.at_base_share,
                                .offline_age = offline_note_for_heartbeat(core, now).age,
                                .offline_reported = core->quota.offline.reported,

@@ -39,7 +39,7 @@ static void forget_offline_bounds(struct core *core) {
     for (uint32_t i = 0; i < core->watched_count; i++) {
         core->counter[core->watched[i]].offline_bound = COUNT_NONE;
     }
-    core->quota.offline.complete = false;
+    core->quota.offline.has_numbers = false;
 }
 
 void offline_withdraw_confirmation(struct core *core) {
@@ -67,7 +67,7 @@ static void confirm_downtime_note(struct core *core) {
                                            .members = core->quota.unheard,
                                            .since = (int64_t)core->created,
                                            .reported = true,
-                                           .complete = true};
+                                           .has_numbers = true};
     core->notes_dirty = true;
 }
 
@@ -122,7 +122,7 @@ void offline_set_usage_bounds(struct core *core, uint64_t now, const struct core
         local_update_polled_counter_set(core, now, counter);
     }
 
-    core->quota.offline.complete = true;
+    core->quota.offline.has_numbers = true;
     core->quota.offline.at_base_share = note->at_base_share;
     core->quota.offline.reported = note->reported;
     core->quota.offline.since = (int64_t)now - (int64_t)core_min_u64(note->age, MAX_NOTE_AGE_MS);
@@ -154,7 +154,7 @@ void offline_on_allocation(struct core *core, uint64_t now,
         return;
     }
 
-    if (!core->quota.offline.complete) {
+    if (!core->quota.offline.has_numbers) {
         core->notes_dirty = true;
     }
     offline_set_usage_bounds(core, now, note, allocation->contended, allocation->contended_key,
@@ -168,7 +168,7 @@ uint32_t core_offline_usage_bound(const struct core *core, uint32_t key) {
 struct core_offline offline_note_for_heartbeat(const struct core *core, uint64_t now) {
     const struct offline *note = &core->quota.offline;
 
-    if (!note->complete) {
+    if (!note->has_numbers) {
         return (struct core_offline){.id = note->id};
     }
     return (struct core_offline){.id = note->id,
@@ -180,11 +180,9 @@ struct core_offline offline_note_for_heartbeat(const struct core *core, uint64_t
 
 /* ---- the next coordinator ---- */
 
-/* Rule 56: a coordinator trusts an inherited note only if all unlisted members still confirm it. */
-bool offline_on_heartbeat(struct core *core, uint64_t now, const struct core_heartbeat *heartbeat,
-                          struct peer *peer) {
-    struct offline *note = &core->quota.inherited;
-
+/* Store which note a member confirms. */
+static void record_confirmation(struct core *core, uint64_t now,
+                                const struct core_heartbeat *heartbeat, struct peer *peer) {
     peer->lead.confirms = heartbeat->epoch == core->committed.epoch ? heartbeat->offline.id : 0;
 
     /* A member that confirms the published note but lacks its numbers needs a whole list soon. */
@@ -193,8 +191,14 @@ bool offline_on_heartbeat(struct core *core, uint64_t now, const struct core_hea
     if (confirms_published && heartbeat->offline.members == 0) {
         core->lead.whole_due = core_earlier(core->lead.whole_due, now + core->timers.heartbeat);
     }
+}
 
-    if (note->id == 0 || note->complete || core->lead.minority) {
+/* Rule 56: a coordinator trusts an inherited note only if all unlisted members still confirm it.
+ * @return true if this call has made it trusted */
+static bool try_to_trust_inherited_note(struct core *core) {
+    struct inherited_note *note = &core->quota.inherited;
+
+    if (note->id == 0 || note->is_trusted || core->lead.minority) {
         return false;
     }
 
@@ -209,8 +213,24 @@ bool offline_on_heartbeat(struct core *core, uint64_t now, const struct core_hea
     }
 
     /* A majority within the note could have had sessions without any other member knowing. */
-    note->complete = 2 * listed <= core->committed.members;
-    return note->complete;
+    note->is_trusted = 2 * listed <= core->committed.members;
+    return note->is_trusted;
+}
+
+/* Process what a heartbeat says about notes.
+ * @return true if the inherited note has just become trusted, so that `unaccounted` can shrink */
+bool offline_on_heartbeat(struct core *core, uint64_t now, const struct core_heartbeat *heartbeat,
+                          struct peer *peer) {
+    record_confirmation(core, now, heartbeat, peer);
+    return try_to_trust_inherited_note(core);
+}
+
+/* Return the note's number in a join's record, as an optional count. A negative one is invalid, and
+ * counts as none. */
+static int32_t offline_bound_in_record(const struct core_record *record) {
+    _Static_assert(COUNT_NONE == 0, "the maximum below must turn negative numbers into COUNT_NONE");
+
+    return record != NULL ? core_max(record->offline, COUNT_NONE) : COUNT_NONE;
 }
 
 void offline_on_join(struct core *core, uint64_t now, const struct core_heartbeat *heartbeat) {
@@ -225,24 +245,23 @@ void offline_on_join(struct core *core, uint64_t now, const struct core_heartbea
     if (core->quota.inherited.id == note->id && since < core->quota.inherited.since) {
         core->quota.inherited.since = since;
     }
-    if (core->quota.inherited.complete || core->quota.inherited.id == note->id) {
+    if (core->quota.inherited.is_trusted || core->quota.inherited.id == note->id) {
         return;
     }
 
-    core->quota.inherited = (struct offline){.id = note->id,
-                                             .members = note->members,
-                                             .at_base_share = note->at_base_share,
-                                             .since = since,
-                                             .reported = note->reported};
+    core->quota.inherited = (struct inherited_note){.id = note->id,
+                                                    .members = note->members,
+                                                    .at_base_share = note->at_base_share,
+                                                    .since = since,
+                                                    .reported = note->reported};
     for (uint32_t i = 0; i < core->lead.accounts; i++) {
         const struct core_record *record = core->lead.account[i].join_record;
-        core->lead.account[i].offline_bound =
-            record != NULL ? core_max(record->offline, COUNT_NONE) : COUNT_NONE;
+        core->lead.account[i].offline_bound = offline_bound_in_record(record);
     }
 }
 
 bool offline_note_covers_member(const struct core *core, const struct peer *peer) {
-    return core->quota.inherited.complete &&
+    return core->quota.inherited.is_trusted &&
            is_in_member_set(core->quota.inherited.members, peer) &&
            peer->lead.joined == CORE_JOIN_NO;
 }
@@ -349,14 +368,20 @@ static bool member_counts_as_offline(const struct core *core, uint64_t now,
     return peer->last.leaving || !core_in_contact(core, now, peer);
 }
 
-/* Return the set of members for the note. If the unlisted members would be no majority, add none
+/* A note needs a coordinator that stores the usage of quotas, and has a majority. */
+static bool can_publish_notes(const struct core *core) {
+    return core->stores && !core->lead.minority;
+}
+
+/* Return the set of members for the note, which is empty if this node cannot publish notes, or
+ * while an unknown member cannot be listed. If the unlisted members would be no majority, add none
  * to the last note: the larger note would never be trusted, but would replace one that is. That
  * would happen each time a bridge shuts down while a host is off. */
 static uint64_t offline_members(const struct core *core, uint64_t now) {
     uint64_t members = 0;
     uint32_t listed = 0;
 
-    for (int i = 0; i < core->peers && core->stores && !core->lead.minority; i++) {
+    for (int i = 0; i < core->peers && can_publish_notes(core); i++) {
         if (member_counts_as_offline(core, now, &core->peer[i])) {
             members |= core->peer[i].bit;
             listed++;
@@ -375,7 +400,7 @@ static uint64_t offline_members(const struct core *core, uint64_t now) {
  * removes one needs that fact, but unjoined_are_at_base_share() is false once the removal is
  * proposed. Rule 59. */
 static void remember_unknown_at_base_share(struct core *core, uint64_t now) {
-    for (int i = 0; i < core->peers && core->stores && !core->lead.minority; i++) {
+    for (int i = 0; i < core->peers && can_publish_notes(core); i++) {
         struct peer *peer = &core->peer[i];
         if (peer_is_unknown_to_coordinator(peer) && !peer->lead.at_base_share) {
             peer->lead.at_base_share =
@@ -401,7 +426,7 @@ static bool may_hold_base_share(const struct peer *peer) {
 /* Add to the note what is known of a listed member that holds shares. */
 static void describe_member_in_note(const struct core *core, uint64_t now, const struct peer *peer,
                                     struct core_offline *note) {
-    const struct offline *inherited = &core->quota.inherited;
+    const struct inherited_note *inherited = &core->quota.inherited;
     const bool is_covered = offline_note_covers_member(core, peer);
     const bool at_base_share =
         is_covered ? is_in_member_set(inherited->at_base_share, peer) : may_hold_base_share(peer);
@@ -461,15 +486,26 @@ void offline_publish_note(struct core *core, uint64_t now) {
     core->out.allocation.offline = core->quota.published;
 }
 
-/* Rule 56: the number covers all that the listed members can have used. It does not rise above that
- * of the inherited note, except by the usage of members that this coordinator has added. */
-uint32_t offline_published_usage_bound(const struct core *core, uint64_t now,
-                                       const struct account *account) {
-    int64_t added_usage = 0;    /* of the members that this coordinator has added to the note */
-    int64_t unjoined_usage = 0; /* of the members that have not joined this coordinator */
-    int64_t covered_reserves = 0;
-    bool any_covered = false;
-    bool any_unknown = false;
+/* What the entries of one account say about the members in the published note. A member is either
+ * *covered* by the inherited note, or *added* by this coordinator. */
+struct listed_usage {
+    int64_t covered_usage, added_usage; /* the sums of their `outstanding` */
+    int64_t covered_reserves;
+    bool any_covered;
+    bool any_unknown; /* an added member has not joined, so `unaccounted` stands for its usage */
+};
+
+static bool entry_is_of_unknown_member(const struct account_entry *entry) {
+    return entry->peer == NULL;
+}
+
+static void sum_listed_usage(const struct core *core, const struct account *account,
+                             struct listed_usage *sum) {
+    sum->added_usage = 0;
+    sum->covered_usage = 0;
+    sum->covered_reserves = 0;
+    sum->any_covered = false;
+    sum->any_unknown = false;
 
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
@@ -479,33 +515,54 @@ uint32_t offline_published_usage_bound(const struct core *core, uint64_t now,
         }
 
         if (offline_note_covers_member(core, peer)) {
-            any_covered = true;
-            unjoined_usage += entry->outstanding;
-            covered_reserves += entry->reserve;
+            sum->any_covered = true;
+            sum->covered_usage += entry->outstanding;
+            sum->covered_reserves += entry->reserve;
         } else {
-            if (!any_unknown) {
-                any_unknown = entry->peer == NULL;
+            if (!sum->any_unknown) {
+                sum->any_unknown = entry_is_of_unknown_member(entry);
             }
-            added_usage += entry->outstanding;
+            sum->added_usage += entry->outstanding;
         }
     }
+}
 
+/* Return the most that the listed members which have not joined this coordinator can have used. */
+static int64_t usage_of_unjoined_members(const struct core *core, uint64_t now,
+                                         const struct account *account,
+                                         const struct listed_usage *listed) {
     const int32_t inherited_bound = offline_usage_bound(core, now, account);
-    if (any_covered || any_unknown) {
-        /* `unaccounted` is at most the limit, which can have been lowered below reported usage. */
+    int64_t usage = listed->covered_usage;
+
+    /* `unaccounted` stands for all members that have not joined. It is at most the limit, which can
+     * have been lowered below reported usage. */
+    if (listed->any_covered || listed->any_unknown) {
         const int32_t reported = core->quota.inherited.reported ? inherited_bound : 0;
-        unjoined_usage += core_max(account->unaccounted, reported);
-    }
-    if (any_covered && !any_unknown) {
-        /* Soon after an election, `unaccounted` is still far above what the inherited note says. */
-        const int64_t ceiling = MAX(inherited_bound, covered_reserves);
-        unjoined_usage = MIN(unjoined_usage, ceiling);
+        usage += core_max(account->unaccounted, reported);
     }
 
+    /* If the inherited note covers them all, it is a second bound. Soon after an election,
+     * `unaccounted` is still far above what that note says. */
+    if (listed->any_covered && !listed->any_unknown) {
+        const int64_t ceiling = MAX(inherited_bound, listed->covered_reserves);
+        usage = MIN(usage, ceiling);
+    }
+    return usage;
+}
+
+/* Rule 56: the number covers all that the listed members can have used. It does not rise above that
+ * of the inherited note, except by the usage of members that this coordinator has added. */
+uint32_t offline_published_usage_bound(const struct core *core, uint64_t now,
+                                       const struct account *account) {
+    struct listed_usage listed;
+
+    sum_listed_usage(core, account, &listed);
+    const int64_t unjoined_usage = usage_of_unjoined_members(core, now, account, &listed);
     if (!account->counter->usage_stored) {
-        return COUNT_NONE;
+        return COUNT_NONE; /* only quotas have a number */
     }
 
-    const uint64_t usage = core_min_u64((uint64_t)(added_usage + unjoined_usage), CONF_LIMIT_MAX);
+    const uint64_t usage =
+        core_min_u64((uint64_t)(listed.added_usage + unjoined_usage), CONF_LIMIT_MAX);
     return (uint32_t)usage + 1; /* as an optional count */
 }
