@@ -318,6 +318,9 @@ static uint32_t increase_since_last_sample(uint64_t total, uint64_t previous) {
                                         : total); /* a new segment counts from 0 */
 }
 
+/* Add one counter to the present sample. The steps depend on their order: first the series and its
+ * previous totals are settled, then the increase goes to the hour and the score, and only then do
+ * the new totals replace the previous ones. */
 void history_add(struct history *history, const struct slotshare_counter_stat *stat) {
     if (!history->storage.records_senders && counter_is_of_sender(stat->name)) {
         return;
@@ -383,7 +386,13 @@ void history_add(struct history *history, const struct slotshare_counter_stat *s
  * PLACE is the index of the hour in its ring.
  */
 
-enum { TIMES_LINE = 'w', SERIES_LINE = 'c', HOUR_LINE = 'h' };
+/* Each kind of line: the letter for the parser, and the format for the writer. */
+#define TIMES_LINE 'w'
+#define TIMES_FORMAT "w %" PRIu64 " %" PRIu64 "\n"
+#define SERIES_LINE 'c'
+#define SERIES_FORMAT "c %d %" PRIu64 " %" PRIu64 " %" PRIu64 " %s\n"
+#define HOUR_LINE 'h'
+#define HOUR_FORMAT "h %u %u %u %u %u\n"
 
 /* The positions of the numbers in each kind of line. */
 enum { TIMES_FIRST, TIMES_LATEST };
@@ -391,13 +400,13 @@ enum { SERIES_LIMIT, SERIES_TAKES, SERIES_REFUSALS, SERIES_USED_HOUR, SERIES_NUM
 enum { HOUR_PLACE, HOUR_SENT, HOUR_REFUSED, HOUR_LONGEST_WAIT, HOUR_FULL, HOUR_NUMBERS };
 
 static void write_series(FILE *out, const struct series *series) {
-    fprintf(out, "c %d %" PRIu64 " %" PRIu64 " %" PRIu64 " %s\n", series->limit, series->takes,
-            series->refusals, series->used_hour, series->name);
+    fprintf(out, SERIES_FORMAT, series->limit, series->takes, series->refusals, series->used_hour,
+            series->name);
 
     for (unsigned i = 0; i < HISTORY_HOURS; i++) {
         const struct hour *hour = &series->hour[i];
         if (memcmp(hour, &(struct hour){0}, sizeof *hour) != 0) {
-            fprintf(out, "h %u %u %u %u %u\n", i, hour->sent, hour->refused, hour->longest_wait_ms,
+            fprintf(out, HOUR_FORMAT, i, hour->sent, hour->refused, hour->longest_wait_ms,
                     hour->full_s);
         }
     }
@@ -412,7 +421,7 @@ char *history_serialize(struct history *history) {
     }
 
     (void)pthread_mutex_lock(&history->lock);
-    fprintf(out, "w %" PRIu64 " %" PRIu64 "\n", history->first_s, history->latest_s);
+    fprintf(out, TIMES_FORMAT, history->first_s, history->latest_s);
     for (size_t i = 0; i < history->series_count; i++) {
         if (history->series[i]->limit >= 0) {
             write_series(out, history->series[i]);
@@ -458,7 +467,8 @@ static bool times_are_valid(uint64_t first_s, uint64_t latest_s) {
     return first_s <= latest_s && latest_s <= UINT32_MAX;
 }
 
-/* Fill an empty history from stored text, which is not trusted. */
+/* Fill an empty history from stored text, which is not trusted. An invalid line is skipped, and
+ * with a series so are its hours. A last line without a newline is ignored. */
 static void restore_from_text(struct history *history, const char *text) {
     struct series *series = NULL; /* the one that the following "h" lines belong to */
     const char *line = text;
@@ -478,6 +488,7 @@ static void restore_from_text(struct history *history, const char *text) {
             rest = after;
         }
 
+        /* Store them as the kind of line demands. Of a series, `rest` now has the name. */
         if (*line == TIMES_LINE && times_are_valid(number[TIMES_FIRST], number[TIMES_LATEST])) {
             history->first_s = number[TIMES_FIRST];
             history->latest_s = number[TIMES_LATEST];
@@ -564,7 +575,9 @@ void history_sample_counter(struct history *history, const struct slotshare_coun
     history_add(history, stat);
 }
 
-/* Add the counters whose waits are still in the list, which only other nodes have.
+/* Add the counters whose waits are still in the list, which only other nodes have. Each is added
+ * as a counter with the index 0 and totals of 0. So its series counts from 0 if the counter appears
+ * in this segment later, and a new series overwrites history->seen[0].
  * @param found  space for the limit of one counter */
 static void add_remaining_waits(struct history *history, slotshare *segment,
                                 struct slotshare_explanation *found) {
