@@ -9,7 +9,8 @@
  * that thread closes the dialer, after the call has returned. An attempt that is no longer wanted
  * is never interrupted: it runs to its end, and its connection is refused.
  *
- * No function blocks. Call them from one thread at a time.
+ * No function waits for the network. Only link_close() can wait, for callbacks that nng is running.
+ * Call them from one thread at a time.
  */
 #include <stdint.h>
 

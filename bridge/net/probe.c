@@ -8,6 +8,7 @@
  * 3. with tls+tcp://, complete the TLS handshake;
  * 4. exchange the *greetings*, the headers with which both sides of nng's protocol begin.
  *
+ * A refusal of TLS ends the probe, and replaces the failure of an earlier address.
  * A probe for a member without a name only does the first step, and returns the addresses.
  */
 #include "bridge/net/probe.h"

@@ -29,7 +29,9 @@
 enum {
     PROBE_FIRST_MS = 2000,  /* time without a connection before the first probe */
     PROBE_EVERY_MS = 15000, /* time between further probes */
-    NNG_FAILURES_MAX = 3,   /* failures of nng in a row after which only a new process helps */
+    /* Only a new process helps after so many failures of nng in a row. A lost receive counts as all
+     * of them. */
+    NNG_FAILURES_MAX = 3,
     PAUSE_MS = 1000, /* a longer time between calls of net_maintain_connections() means that this
                         process was stopped */
     SAME_REASON_MS = 300000, /* minimum interval of log lines with the same reason */

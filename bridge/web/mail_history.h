@@ -20,6 +20,6 @@ void mail_history_add(struct mail_history *history, const json_t *table, int64_t
  * Convert the readings of the limits of a table: {"interval_ms": N, "limits": [{"name",
  * "queued": [...], "sent_per_minute": [...], "deferred_per_minute": [...],
  * "rejected_per_minute": [...]}]}. They start with the oldest; null: none.
- * @return a new object; NULL: out of memory
+ * @return a new object, which can lack parts if memory is short; NULL: out of memory
  */
 json_t *mail_history_json(const struct mail_history *history, const json_t *table);
