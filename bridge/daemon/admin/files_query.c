@@ -5,7 +5,7 @@
  * begins with FILES_MARK precedes each drop-in:
  *
  *     ...the main file...
- *     ;; file /etc/slotshare/conf.d/gmail.ini
+ *     ;; file /etc/slotshare/slotshare.ini.d/gmail.ini
  *     ...that drop-in...
  *
  * This file splits the text again. files_query.h has the format of the reply.

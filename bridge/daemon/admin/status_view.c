@@ -15,7 +15,7 @@
 #include "bridge/daemon/status/health_local.h"
 #include "shm/monitor/format/override_json.h"
 
-enum { DRAINS_MAX = 20 }; /* draining counters in one reply */
+enum { DRAINING_COUNTERS_MAX = 20 }; /* draining counters in one reply */
 
 /* Append a counter that uses more than its pending share. @return nonzero: the list is full */
 static int add_draining_counter(const struct control_counter *counter, void *arg) {
@@ -24,20 +24,21 @@ static int add_draining_counter(const struct control_counter *counter, void *arg
     (void)json_array_append_new(list, json_pack("{s:o, s:i}", "counter",
                                                 text_to_json_string(counter->name), "in_use",
                                                 counter->in_use));
-    return json_array_size(list) >= DRAINS_MAX;
+    return json_array_size(list) >= DRAINING_COUNTERS_MAX;
 }
 
 static json_t *pending_config_json(struct daemon *daemon, const struct core_config_state *state) {
     const struct configs *configs = &daemon->configs;
     char changes[1024] = "";
-    json_t *drains = json_array();
+    json_t *draining_counters = json_array();
 
     if (configs->pending.conf != NULL) {
         conf_describe_differences(configs->committed.conf, configs->pending.conf, changes,
                                   sizeof changes);
     }
     if (daemon->serving && !state->fits) {
-        control_each_counter_over_pending_share(daemon->control, add_draining_counter, drains);
+        control_each_counter_over_pending_share(daemon->control, add_draining_counter,
+                                                draining_counters);
     }
 
     /* clang-format off */
@@ -48,7 +49,7 @@ static json_t *pending_config_json(struct daemon *daemon, const struct core_conf
         "raised", daemon->status.raises,
         "changes", text_to_json_string(changes),
         "waits_for", text_to_json_string(daemon->status.waits_for),
-        "drains", drains);
+        "drains", draining_counters);
     /* clang-format on */
 }
 

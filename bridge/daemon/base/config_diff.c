@@ -230,7 +230,8 @@ void daemon_receive_config_file(struct daemon *daemon, struct member *member,
         return;
     }
 
-    /* Say nothing if the member has the same file as the one that was just loaded here. */
+    /* Log nothing now if the member has the same file as the one that was just loaded here. The
+     * wait in member->differs goes on. */
     const bool files_are_same =
         conf_describe_differences(daemon_latest_config(daemon)->conf, theirs.conf, difference,
                                   sizeof difference) == 0;

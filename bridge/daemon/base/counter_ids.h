@@ -25,12 +25,13 @@ void counter_ids_destroy(struct counter_ids *ids);
  * Find the key of a counter, or assign one. The name must be well-formed.
  * @param stated_limit  as the sender of the name states it; used if the own rule set has no limit
  * for this name; -1: not stated
- * @return false: no limit is known, or all keys are in use.
+ * @return false: no limit is known, all keys are in use, another name has the same hash, or out of
+ * memory.
  */
 bool counter_ids_find(struct counter_ids *ids, uint64_t now, const char *name, int32_t stated_limit,
                       uint32_t *key);
 
-/** Return whether a counter has a key. */
+/** Return whether a counter, or another one whose name has the same hash, has a key. */
 bool counter_ids_has(const struct counter_ids *ids, const char *name);
 
 /** Return the number of keys in use. */

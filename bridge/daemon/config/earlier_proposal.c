@@ -42,7 +42,7 @@ static void request_promised_config(struct daemon *daemon, uint64_t digest,
  * this node's file. Otherwise take over *promised, and queue this node's own configuration for
  * after the commit. A new node never switches to another file by itself: if the members that
  * have promised that file were lost, nobody could withdraw it.
- * @return false: nothing was proposed */
+ * @return false: this new node may not propose it; true: it has tried, which may have failed */
 static bool propose_promised_config(struct daemon *daemon, struct config_version *promised) {
     struct configs *configs = &daemon->configs;
     const struct config_version *latest = daemon_latest_config(daemon);

@@ -221,7 +221,8 @@ static bool host_holds_slots(struct daemon *daemon) {
     return segment_reader_stat(&daemon->own, &stat) != SLOTSHARE_OK || stat.slots_used > 0;
 }
 
-/* Return whether all members have committed a configuration without this node. */
+/* Return whether all members have reached the committed epoch. The caller has checked that this
+ * node is no member in it. */
 static bool removal_is_committed(const struct daemon *daemon) {
     const struct conf *committed = daemon->configs.committed.conf;
     bool all_have_committed = true;

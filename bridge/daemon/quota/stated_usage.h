@@ -11,7 +11,8 @@
 #include "shm/control/control.h"
 
 struct stated_usage {
-    struct statement statement; /**< the last entry; a single host needs only its id and stage */
+    struct statement
+        statement; /**< the last statement; a single host needs only its id and stage */
     char counter[SLOTSHARE_COUNTER_MAX + 1]; /**< the counter, or the [limit], that it is about */
     uint64_t send_next;                      /**< when to repeat it to the members */
     uint64_t awaited; /**< the member for which the statement waited last; 0: none */

@@ -7,7 +7,7 @@
  *
  * says that 60 events count, that the oldest 10 were at least 5 s old, and that 13 events of the
  * age 2 s are only assumed, for the cause 0. The text can come from another host, so all numbers
- * are clamped, and so are the lengths of the lists.
+ * are clamped. A line with too many ages is rejected, and one with too many assumptions loses them.
  */
 #include "bridge/daemon/quota/usage_line.h"
 
