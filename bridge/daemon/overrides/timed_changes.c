@@ -126,8 +126,8 @@ static bool ceiling_is_outdated(const struct changes *changes, const struct conf
     if (changes->clock_offset == 0) {
         return false;
     }
-    return changes->closed_at / HOUR_MINUTES != changes->now.minute / HOUR_MINUTES ||
-           hours_differ_between_minutes(conf, changes->closed_at, changes->now.minute);
+    return changes->ceiling_minute / HOUR_MINUTES != changes->now.minute / HOUR_MINUTES ||
+           hours_differ_between_minutes(conf, changes->ceiling_minute, changes->now.minute);
 }
 
 bool daemon_advance_clock_for_opening_hours(struct daemon *daemon) {
