@@ -31,7 +31,7 @@
 
 #define BOUNDS_LABEL "bounds 1 "
 #define SERVED_LABEL "served "
-#define VACANT_LABEL "\nvacant "
+#define VACANT_LABEL "vacant "
 
 #define LENGTH_OF(literal) (sizeof(literal) - 1)
 
@@ -39,6 +39,7 @@
 #define BOUNDS_INVALID UINT32_MAX
 
 enum {
+    NO_OFFLINE_NOTE = 0, /* as `offline_id`: this member confirms none */
     NOTES_LINE_SIZE = 64,
     NOTES_TEXT_SIZE = NOTES_LINE_SIZE * (CORE_MEMBERS_MAX + 1), /* "served", and each "vacant" */
 };
@@ -76,34 +77,37 @@ static bool store_offline_note_with_bounds(struct daemon *daemon, const struct c
     return stored;
 }
 
+/* Remove STATE_OFFLINE. If a former confirmation stays on the disk, the bridge must stop. */
+static void withdraw_confirmation(struct daemon *daemon) {
+    char error[1024];
+
+    if (state_remove_file(daemon->state, STATE_OFFLINE, error, sizeof error) != 0) {
+        log_event(daemon->log, LOG_LEVEL_ERROR, "state_not_written", "reason", error, NULL);
+        daemon->broken = true;
+    }
+}
+
 /* Rule 56: a member confirms an offline note by storing it, and withdraws that confirmation before
  * it acts on a message from a listed member. */
 static void store_offline_note_confirmation(struct daemon *daemon, const struct core_notes *notes) {
     char text[32];
-    char error[1024];
     const int size = snprintf(text, sizeof text, "%" PRIu64 "\n", notes->offline_members);
     const bool changed = notes->offline_id != daemon->notes.offline_id;
 
     daemon->notes.offline_id = notes->offline_id;
-    const bool has_bounds = notes->offline_id != 0 && notes->offline_complete;
+    const bool has_bounds = notes->offline_id != NO_OFFLINE_NOTE && notes->offline_complete;
     if (has_bounds && store_offline_note_with_bounds(daemon, notes)) {
         return;
     }
     if (!changed) {
-        return;
+        return; /* what is on the disk still holds */
     }
 
-    /* Store the confirmation without the bounds. */
-    if (notes->offline_id != 0 &&
-        state_store(daemon->state, STATE_OFFLINE, notes->epoch, notes->offline_id, text,
-                    (size_t)size, NULL, 0) == 0) {
-        return;
-    }
-
-    /* The former confirmation must not stay on the disk. If it does, the bridge must stop. */
-    if (state_remove_file(daemon->state, STATE_OFFLINE, error, sizeof error) != 0) {
-        log_event(daemon->log, LOG_LEVEL_ERROR, "state_not_written", "reason", error, NULL);
-        daemon->broken = true;
+    /* The former confirmation must go, also if the new one cannot be stored without its bounds. */
+    const bool is_withdrawn = notes->offline_id == NO_OFFLINE_NOTE;
+    if (is_withdrawn || state_store(daemon->state, STATE_OFFLINE, notes->epoch, notes->offline_id,
+                                    text, (size_t)size, NULL, 0) != 0) {
+        withdraw_confirmation(daemon);
     }
 }
 
@@ -127,7 +131,7 @@ void daemon_notes_store(struct daemon *daemon) {
     core_notes(daemon->core, daemon->now, &notes);
     const bool has_quota = conf_has_quota(committed);
     if (!has_quota) {
-        notes.offline_id = 0;
+        notes.offline_id = NO_OFFLINE_NOTE;
     }
     store_offline_note_confirmation(daemon, &notes);
     if (!has_quota) {
@@ -141,10 +145,10 @@ void daemon_notes_store(struct daemon *daemon) {
         return;
     }
 
-    int size = snprintf(text, sizeof text, "served %" PRIu64 "\n", notes.served);
+    int size = snprintf(text, sizeof text, SERVED_LABEL "%" PRIu64 "\n", notes.served);
     for (uint32_t i = 0; i < notes.quarantined; i++) {
         size += snprintf(text + size, sizeof text - (size_t)size,
-                         "vacant %" PRIu64 " %" PRIu64 " %" PRIu64 "\n",
+                         VACANT_LABEL "%" PRIu64 " %" PRIu64 " %" PRIu64 "\n",
                          notes.quarantine_age[i].changed, notes.quarantine_age[i].uncounted,
                          notes.quarantine_age[i].bound);
     }
@@ -181,17 +185,18 @@ static void parse_notes(const struct state_saved *saved, struct core_notes *note
     char *cursor = NULL;
 
     notes->served = strtoull(saved->text + LENGTH_OF(SERVED_LABEL), &cursor, 10);
-    while (strncmp(cursor, VACANT_LABEL, LENGTH_OF(VACANT_LABEL)) == 0 &&
+    while (strncmp(cursor, "\n" VACANT_LABEL, LENGTH_OF("\n" VACANT_LABEL)) == 0 &&
            notes->quarantined < CORE_MEMBERS_MAX) {
         struct core_quarantine_age *part = &notes->quarantine_age[notes->quarantined];
         notes->quarantined++;
-        part->changed = strtoull(cursor + LENGTH_OF(VACANT_LABEL), &cursor, 10);
+        part->changed = strtoull(cursor + LENGTH_OF("\n" VACANT_LABEL), &cursor, 10);
         part->uncounted = strtoull(cursor, &cursor, 10);
         part->bound = strtoull(cursor, &cursor, 10);
     }
 }
 
-/* Load a file, and return whether it is of this epoch. Free saved->whole in any case. */
+/* Load a file, and return whether it is of this epoch. Free saved->whole afterwards, because a file
+ * of another epoch is loaded, too. It is NULL if state_load() has failed. */
 static bool load_for_epoch(const struct daemon *daemon, enum state_file file,
                            struct state_saved *saved) {
     return state_load(daemon->state, file, saved, NULL, 0) == STATE_LOAD_OK &&
@@ -218,6 +223,19 @@ void daemon_notes_load(struct daemon *daemon) {
     free(saved.whole);
 }
 
+/* Return whether a line is empty, or is the comment that state_store() adds after the text. */
+static bool is_blank_or_trailer(const char *line) {
+    return *line == '\0' || *line == ';';
+}
+
+/* Step over one character. @return false: it was no space, and *cursor must not be used any more */
+static bool skip_space(char **cursor) {
+    const char *skipped = *cursor;
+
+    (*cursor)++;
+    return *skipped == ' ';
+}
+
 /* Parse the lines "BOUND NAME" into the arrays key[] and bound[], which have room for
  * daemon->keys_max. This assigns keys, and overwrites the newlines of the text.
  * @return the number of counters, or BOUNDS_INVALID */
@@ -231,25 +249,24 @@ static uint32_t parse_usage_bounds(struct daemon *daemon, char *text, uint32_t *
             break;
         }
 
-        char *name = NULL;
+        char *rest = NULL;
         struct ruleset_match match;
         const struct ruleset rules = control_rules(daemon->control);
-        if (*line == '\0' || *line == ';') {
+        if (is_blank_or_trailer(line)) {
             continue;
         }
 
-        const uint64_t number = strtoull(line, &name, 10);
+        const uint64_t number = strtoull(line, &rest, 10);
         if (count == daemon->keys_max || number == 0 || number > UINT32_MAX) {
             return BOUNDS_INVALID;
         }
-
-        const char *separator = name;
-        name++;
-        if (*separator != ' ') {
+        if (!skip_space(&rest)) {
             return BOUNDS_INVALID;
         }
-        if (ruleset_resolve_counter(&rules, name, &match) != SLOTSHARE_OK ||
-            !counter_ids_find(daemon->keys, daemon->now, name, /* stated_limit = */ -1,
+
+        /* The rest of the line is the name of the counter. */
+        if (ruleset_resolve_counter(&rules, rest, &match) != SLOTSHARE_OK ||
+            !counter_ids_find(daemon->keys, daemon->now, rest, /* stated_limit = */ -1,
                               &key[count])) {
             return BOUNDS_INVALID;
         }
@@ -258,25 +275,35 @@ static uint32_t parse_usage_bounds(struct daemon *daemon, char *text, uint32_t *
     return count;
 }
 
+/* Parse "AT_BASE_SHARE AGE REPORTED" at `numbers`, and set *rest to what follows. The numbers are
+ * not checked, because only this member writes the file, and a missing one reads as 0. */
+static void parse_bounds_header(const char *numbers, char **rest, struct core_notes *notes) {
+    notes->offline_at_base_share = strtoull(numbers, rest, 10);
+    notes->offline_age = strtoull(*rest, rest, 10);
+    notes->offline_reported = **rest == ' ' && strtoull(*rest, rest, 10) == 1;
+}
+
+/* `text` is a const pointer into the buffer `whole`, which the caller owns and may change. */
+static char *writable_text(const struct state_saved *saved) {
+    return saved->whole + (saved->text - saved->whole);
+}
+
 void daemon_notes_restore_bounds(struct daemon *daemon) {
     struct state_saved saved;
 
     if (state_load(daemon->state, STATE_OFFLINE, &saved, NULL, 0) != STATE_LOAD_OK) {
-        return;
+        return; /* nothing was allocated */
     }
 
     /* Skip the first line, which daemon_notes_load() has read. */
-    char *writable_text = saved.whole + (saved.text - saved.whole);
-    char *cursor = strchrnul(writable_text, '\n');
+    char *cursor = strchrnul(writable_text(&saved), '\n');
 
-    /* One allocation holds the keys, and after them the bounds. */
+    /* The core takes two parallel arrays. One allocation holds the keys, and then the bounds. */
     uint32_t *key = calloc(2 * (size_t)daemon->keys_max, sizeof *key);
     if (key != NULL && strncmp(cursor, "\n" BOUNDS_LABEL, LENGTH_OF("\n" BOUNDS_LABEL)) == 0) {
         struct core_notes notes = {.offline_id = saved.digest, .offline_complete = true};
         uint32_t *bound = key + daemon->keys_max;
-        notes.offline_at_base_share = strtoull(cursor + LENGTH_OF("\n" BOUNDS_LABEL), &cursor, 10);
-        notes.offline_age = strtoull(cursor, &cursor, 10);
-        notes.offline_reported = *cursor == ' ' && strtoull(cursor, &cursor, 10) == 1;
+        parse_bounds_header(cursor + LENGTH_OF("\n" BOUNDS_LABEL), &cursor, &notes);
 
         const uint32_t count = parse_usage_bounds(daemon, cursor, key, bound);
         if (count != BOUNDS_INVALID) {
