@@ -7,6 +7,10 @@
  * clears an override, drains or resumes a node, or adds or removes a member. An override that is
  * marked as `over` asks to clear it. The entries are incomplete when they arrive: this file gives
  * them their stamps, and copies what they do not change from the present list.
+ *
+ * The commands send entries of one kind in a request, and an override to clear comes alone. Nothing
+ * here enforces that. Every entry is validated, but the first node decides whether a majority is
+ * needed, and only a request with exactly one override ends throttles.
  */
 #include "bridge/daemon/overrides/operator_requests.h"
 
@@ -112,6 +116,16 @@ static void refuse_change(json_t *reply, const char *node, const char *problem) 
     admin_add_error_to_reply(reply, "%s%s%s", node, *node != '\0' ? ": " : "", problem);
 }
 
+/* An operator may request only overrides and nodes. Clear what marks the other parts of struct
+ * conf_changes as present, which the members set by themselves. A new part needs a line here. */
+static void drop_parts_that_members_set(struct conf_changes *requested) {
+    requested->absent_last.version = 0;
+    requested->parts_version = 0;
+    requested->day_version = 0;
+    requested->version = 0;
+    requested->minute = 0;
+}
+
 /* Check the requested entries, and give them their stamps and end times.
  * @return false: refused, and the reply says why */
 static bool check_and_fill_in_requested_changes(const struct daemon *daemon,
@@ -119,13 +133,7 @@ static bool check_and_fill_in_requested_changes(const struct daemon *daemon,
     const struct conf_stamp stamp = daemon_new_change_version_stamp(daemon);
 
     daemon_set_override_end_times(daemon, requested);
-
-    /* A request has only overrides and nodes. */
-    requested->absent_last.version = 0;
-    requested->parts_version = 0;
-    requested->day_version = 0;
-    requested->version = 0;
-    requested->minute = 0;
+    drop_parts_that_members_set(requested);
 
     for (uint32_t i = 0; i < requested->overrides; i++) {
         const char *problem = validate_override_request(daemon, &requested->override[i]);
@@ -165,6 +173,41 @@ static bool check_change_can_be_committed(const struct daemon *daemon,
     return possible;
 }
 
+/* Return whether a request to clear a section finds no override there. For such a request, that is
+ * the only problem that validate_override_request() reports. */
+static bool has_no_override_to_clear(const struct daemon *daemon,
+                                     const struct conf_override *cleared) {
+    return validate_override_request(daemon, cleared) != NULL;
+}
+
+/* Return whether a request to clear is also about throttles. If a section has an override, only
+ * that is cleared, and the throttles of its counters stay. */
+static bool clears_throttles(const struct daemon *daemon, const struct conf_changes *requested,
+                             bool clears_all) {
+    return clears_all || has_no_override_to_clear(daemon, requested->override);
+}
+
+/* End the throttles of the section that the request clears, or all of them.
+ * @return false: there were none */
+static bool end_throttles(struct daemon *daemon, const struct conf_changes *requested,
+                          bool clears_all) {
+    if (!daemon->serving) {
+        return false;
+    }
+    return control_end_throttles(daemon->control, clears_all ? NULL : requested->override);
+}
+
+/* Apply a request that has passed all checks, and add the result to the reply. */
+static void apply_and_reply(struct daemon *daemon, struct conf_changes *requested, bool clears,
+                            json_t *reply, struct reload_outcome *outcome) {
+    const int32_t former_limit = daemon_apply_local_changes(
+        daemon, requested, "requested by an operator on this host", outcome);
+    const bool shows_former_limit = !clears && former_limit != LIMIT_UNKNOWN;
+
+    set_field(reply, "from", shows_former_limit ? json_integer(former_limit) : NULL);
+    set_field(reply, "version", json_integer((json_int_t)daemon->changes.now.version));
+}
+
 bool daemon_apply_operator_changes(struct daemon *daemon, const json_t *request, json_t *reply,
                                    struct reload_outcome *outcome) {
     const char *text = json_string_value(json_object_get(request, "changes"));
@@ -179,14 +222,11 @@ bool daemon_apply_operator_changes(struct daemon *daemon, const json_t *request,
     const bool clears_all = field_is_true(request, "all") && requested.overrides == 1;
     const bool clears = clears_all || (requested.overrides == 1 && requested.override->over);
 
-    /* A request to clear a section ends the throttles of its counters only if the section has no
-     * override itself, which validate_override_request() reports as a problem. */
-    const bool clears_throttles =
-        clears_all || (clears && validate_override_request(daemon, requested.override) != NULL);
+    /* Throttles are not runtime changes, so they end here. This comes before the validation, which
+     * would refuse to clear a section that has only a throttle. */
     bool throttles_ended = false;
-    if (can_commit && clears_throttles && daemon->serving) {
-        throttles_ended =
-            control_end_throttles(daemon->control, clears_all ? NULL : requested.override);
+    if (clears && clears_throttles(daemon, &requested, clears_all) && can_commit) {
+        throttles_ended = end_throttles(daemon, &requested, clears_all);
     }
     if (throttles_ended) {
         char target[CONF_SECTION_TEXT];
@@ -199,21 +239,19 @@ bool daemon_apply_operator_changes(struct daemon *daemon, const json_t *request,
             });
     }
 
+    /* Leave in the request the overrides that remain to be cleared. */
     if (clears_all) {
         expand_clear_all_request(daemon, &requested);
     } else if (throttles_ended) {
         requested.overrides = 0; /* only a throttle had these names */
     }
 
-    const bool accepted =
-        can_commit && check_and_fill_in_requested_changes(daemon, &requested, reply);
-    if (accepted) {
-        const int32_t former_limit = daemon_apply_local_changes(
-            daemon, &requested, "requested by an operator on this host", outcome);
-        const bool shows_former_limit = !clears && former_limit != LIMIT_UNKNOWN;
-        set_field(reply, "from", shows_former_limit ? json_integer(former_limit) : NULL);
-        set_field(reply, "version", json_integer((json_int_t)daemon->changes.now.version));
+    if (!can_commit || !check_and_fill_in_requested_changes(daemon, &requested, reply)) {
+        conf_changes_free(&requested);
+        return false;
     }
+
+    apply_and_reply(daemon, &requested, clears, reply, outcome);
     conf_changes_free(&requested);
-    return accepted;
+    return true;
 }
