@@ -33,22 +33,26 @@ enum {
     AGING_BATCH = 4096,     /* counters in one turn of checkpoint_age_by_downtime() */
 };
 
-/* Results of state_load() and state_load_records(). A positive one means "loaded". */
-enum { FILE_ERROR = -1, FILE_MISSING = 0 };
-
-/* From record_age_seconds(): this segment has written the record, or the clock is wrong. */
-#define AGE_UNUSABLE UINT64_MAX
+/* The special results of record_age_seconds(), beside AGE_MIN_S. */
+#define AGE_IN_CLUSTER 0        /* not known yet; checkpoint_age_by_downtime() adds it later */
+#define AGE_UNUSABLE UINT64_MAX /* this segment has written the record, or the clock is wrong */
 
 /* ---- the age of a single host's file ---- */
 
-/* Return how many seconds ago a single host wrote this record, at least AGE_MIN_S, or AGE_UNUSABLE.
- * In a cluster, whose workers always wait for the bridge, return 0. */
+/* Return how many seconds ago a record was written. The result decides what is restored:
+ *
+ *     result          its ages grow by       lines for later (usage_line.later)  known windows
+ *     AGE_IN_CLUSTER  nothing, for now       a cluster writes none               not used
+ *     AGE_MIN_S       nothing                count as sent now                   follow from it
+ *     more            so many seconds        count as sent now                   follow from it
+ *     AGE_UNUSABLE    nothing                are skipped                         do not change
+ */
 static uint64_t record_age_seconds(const struct daemon *daemon, const struct state_record *record) {
     const char *boot = daemon->checkpoint.boot;
     int64_t age = (int64_t)time(NULL) - (int64_t)record->epoch - SLACK_S;
 
     if (daemon->conf->clustered) {
-        return 0;
+        return AGE_IN_CLUSTER;
     }
 
     /* A record from this boot has its time on control_now()'s clock, too. */
@@ -64,18 +68,28 @@ static uint64_t record_age_seconds(const struct daemon *daemon, const struct sta
     return age > 0 ? (uint64_t)age : AGE_MIN_S;
 }
 
+/* Return by how much the ages in a record have grown, from the result of record_age_seconds(). */
+static uint64_t elapsed_ms_for_age(uint64_t age) {
+    const bool has_aged = age > AGE_MIN_S && age != AGE_UNUSABLE;
+    return has_aged ? 1000 * age : 0;
+}
+
+/* Return whether the result of state_load() or state_load_records() is STATE_LOAD_OK. */
+static bool is_loaded(int result) {
+    return result > STATE_LOAD_MISSING;
+}
+
 /* Return whether a bridge has loaded a file with a quota here, and so has written a checkpoint. If
  * none has, this is the host's first quota, which counts from now on. */
 static bool had_quota_before(const struct daemon *daemon) {
     struct state_saved saved;
     struct config_version last = {0};
     const int loaded = state_load(daemon->state, STATE_AUDITED_FILE, &saved, NULL, 0);
-    const bool is_parsed =
-        loaded > FILE_MISSING &&
-        config_version_parse(&last, daemon->config_path, saved.text, saved.size) == 0;
+    const bool is_parsed = is_loaded(loaded) && config_version_parse(&last, daemon->config_path,
+                                                                     saved.text, saved.size) == 0;
 
     /* A stored file that cannot be read may have had a quota. */
-    const bool had_quota = is_parsed ? conf_has_quota(last.conf) : loaded != FILE_MISSING;
+    const bool had_quota = is_parsed ? conf_has_quota(last.conf) : loaded != STATE_LOAD_MISSING;
 
     config_version_free(&last);
     free(saved.whole);
@@ -153,25 +167,36 @@ static int64_t valid_wall_time(uint64_t number) {
     return number < UINT32_MAX ? (int64_t)number : 0;
 }
 
-/* Read a line about the whole checkpoint, and skip one that is unknown. Apart from the clock, only
- * the lines of the last record count. The comments name number[0] and number[1] as checkpoint.h
- * does, which explains each line. */
+/* The positions of the numbers in each kind of line. checkpoint.h explains them. */
+enum { CLOCK_LINE_MS, CLOCK_LINE_SEGMENT };
+enum { WALL_TIME_SECONDS };
+enum { UNAGED_SECONDS, UNAGED_MS };
+enum { HOMES_MS, HOMES_PLAIN };
+enum { UP_TO_SECONDS };
+enum { UNKNOWN_MS, UNKNOWN_SECONDS };
+enum { STATED_MS, STATED_HASH };
+enum { HOLDER_HASH, HOLDER_QUARANTINED };
+enum { INHERITED_EPOCH, INHERITED_HASH };
+
+/* Read a line about the whole checkpoint. Apart from the clock, only the lines of the last record
+ * count. A line has only one keyword, so one whose further condition is false matches no later
+ * branch, and is skipped like a line that is unknown. */
 static void read_header_line(struct daemon *daemon, const char *line, struct reading *reading) {
     struct checkpoint *checkpoint = &daemon->checkpoint;
     struct control_assumed *assumed = &checkpoint->assumed;
     struct share_holders *holders = &assumed->holders;
     uint64_t number[2];
 
-    if (parse_header_line(line, "clock", number)) { /* MS SEGMENT */
+    if (parse_header_line(line, "clock", number)) {
         if (reading->is_last_record) {
-            reading->clock = number[0];
+            reading->clock = number[CLOCK_LINE_MS];
         }
-        reading->same_segment = number[1] == checkpoint_segment_id(daemon);
+        reading->same_segment = number[CLOCK_LINE_SEGMENT] == checkpoint_segment_id(daemon);
 
         /* The clock of another segment can only be compared with that of its own last record. */
         if (daemon->conf->clustered || reading->same_segment) {
             const uint64_t now = reading->same_segment ? control_now() : reading->clock;
-            reading->elapsed_ms = now > number[0] ? now - number[0] : 0;
+            reading->elapsed_ms = now > number[CLOCK_LINE_MS] ? now - number[CLOCK_LINE_MS] : 0;
         }
         return;
     }
@@ -182,42 +207,40 @@ static void read_header_line(struct daemon *daemon, const char *line, struct rea
         return;
     }
 
-    if (parse_header_line(line, "time", number)) { /* SECONDS */
+    if (parse_header_line(line, "time", number)) {
         /* An earlier bridge of this segment may have aged the usage already. */
         const bool is_first_bridge = daemon->persistent.generation == 1;
-        checkpoint->loaded_time = is_first_bridge ? valid_wall_time(number[0]) : 0;
+        checkpoint->loaded_time = is_first_bridge ? valid_wall_time(number[WALL_TIME_SECONDS]) : 0;
     } else if (parse_header_line(line, "unaged", number) && daemon->conf->clustered) {
-        /* SECONDS MS */
-        checkpoint->loaded_time = valid_wall_time(number[0]);
-        checkpoint->loaded_at = (uint64_t)time_ms_ago(number[1] + reading->elapsed_ms);
+        checkpoint->loaded_time = valid_wall_time(number[UNAGED_SECONDS]);
+        checkpoint->loaded_at = (uint64_t)time_ms_ago(number[UNAGED_MS] + reading->elapsed_ms);
         checkpoint->loaded_unaged = true;
     } else if (parse_header_line(line, "unlisted", number)) {
         reading->unlisted = true;
-    } else if (parse_header_line(line, "assume-homes", number)) { /* MS PLAIN */
+    } else if (parse_header_line(line, "assume-homes", number)) {
         assumed->base_shares = true;
-        assumed->base_shares_since = time_ms_ago(number[0] + reading->elapsed_ms);
-        assumed->no_overrides = number[1] == 1;
+        assumed->base_shares_since = time_ms_ago(number[HOMES_MS] + reading->elapsed_ms);
+        assumed->no_overrides = number[HOMES_PLAIN] == 1;
         assumed->base_shares_up_to = 0;
         holders->count = 0;
-    } else if (parse_header_line(line, "assume-up-to", number)) { /* SECONDS */
-        assumed->base_shares_up_to = valid_seconds(number[0]);
+    } else if (parse_header_line(line, "assume-up-to", number)) {
+        assumed->base_shares_up_to = valid_seconds(number[UP_TO_SECONDS]);
     } else if (parse_header_line(line, "unknown", number) && !reading->same_segment &&
-               !reading->nothing_was_sent) { /* MS SECONDS */
-        const int64_t since = time_ms_ago(number[0] + reading->elapsed_ms);
-        checkpoint_assume_base_shares(assumed, since, valid_seconds(number[1]));
-    } else if (parse_header_line(line, "stated", number)) { /* MS HASH */
-        control_record_stated_usage(assumed, number[1],
-                                    time_ms_ago(number[0] + reading->elapsed_ms));
+               !reading->nothing_was_sent) {
+        const int64_t since = time_ms_ago(number[UNKNOWN_MS] + reading->elapsed_ms);
+        checkpoint_assume_base_shares(assumed, since, valid_seconds(number[UNKNOWN_SECONDS]));
+    } else if (parse_header_line(line, "stated", number)) {
+        control_record_stated_usage(assumed, number[STATED_HASH],
+                                    time_ms_ago(number[STATED_MS] + reading->elapsed_ms));
     } else if (parse_header_line(line, "holder", number) && holders->count < CONF_MEMBERS_MAX) {
-        /* HASH QUARANTINED */
-        holders->hash[holders->count] = number[0];
-        holders->quarantined[holders->count++] = number[1] != 0;
+        holders->hash[holders->count] = number[HOLDER_HASH];
+        holders->quarantined[holders->count++] = number[HOLDER_QUARANTINED] != 0;
     } else if (parse_header_line(line, "unadmitted", number)) {
         checkpoint->unadmitted = daemon->conf->clustered;
     } else if (parse_header_line(line, "inherited", number) &&
-               checkpoint->inheritances < CONF_MEMBERS_MAX) { /* EPOCH HASH */
-        checkpoint->inherited_in = number[0];
-        checkpoint->inherited[checkpoint->inheritances++] = number[1];
+               checkpoint->inheritances < CONF_MEMBERS_MAX) {
+        checkpoint->inherited_in = number[INHERITED_EPOCH];
+        checkpoint->inherited[checkpoint->inheritances++] = number[INHERITED_HASH];
     }
 }
 
@@ -289,8 +312,7 @@ static void read_records(struct daemon *daemon, const struct state_records *file
     while (i > 0) {
         i--;
         reading.age = record_age_seconds(daemon, &file->record[i]);
-        const bool has_aged = reading.age > AGE_MIN_S && reading.age != AGE_UNUSABLE;
-        reading.elapsed_ms = has_aged ? 1000 * reading.age : 0;
+        reading.elapsed_ms = elapsed_ms_for_age(reading.age);
 
         char *writable_text = file->whole + (file->record[i].text - file->whole);
         read_record(daemon, writable_text, &reading);
@@ -332,12 +354,15 @@ static bool checkpoint_is_already_loaded(const struct daemon *daemon) {
 
 /* Load the file. If it is damaged, or a member should have one but has none, the state is lost,
  * which does not mean that nothing was sent. A single host knows nothing without a file anyway.
- * @return as state_load_records() */
+ * A member replaces a lost file by CHECKPOINT_OF_LOST_STATE, and loads that.
+ * @return STATE_LOAD_OK: *file has a record; STATE_LOAD_MISSING: there is no file, and that is no
+ * loss; STATE_DAMAGED: go on without the file, which is damaged or lost; STATE_LOAD_FAILED: error
+ * says why */
 static int load_file(struct daemon *daemon, struct state_records *file, char *error,
                      size_t error_size) {
     const int loaded = state_load_records(daemon->state, STATE_CHECKPOINT, file, error, error_size);
-    const bool is_lost =
-        loaded == STATE_DAMAGED || (loaded == FILE_MISSING && checkpoint_file_should_exist(daemon));
+    const bool is_lost = loaded == STATE_DAMAGED ||
+                         (loaded == STATE_LOAD_MISSING && checkpoint_file_should_exist(daemon));
 
     if (!is_lost || checkpoint_is_already_loaded(daemon)) {
         return loaded;
@@ -345,7 +370,7 @@ static int load_file(struct daemon *daemon, struct state_records *file, char *er
 
     log_event(daemon->log, LOG_LEVEL_WARNING, "state_lost", "file",
               state_path(daemon->state, STATE_CHECKPOINT), "reason",
-              loaded == FILE_MISSING ? "it is missing" : "it is damaged", "note",
+              loaded == STATE_LOAD_MISSING ? "it is missing" : "it is damaged", "note",
               "for one window, all that this host could have sent counts as sent, unless you state "
               "the true number with 'slotshare quota set-used'",
               NULL);
@@ -355,7 +380,7 @@ static int load_file(struct daemon *daemon, struct state_records *file, char *er
     if (state_store(daemon->state, STATE_CHECKPOINT, CHECKPOINT_HEAD_UNUSED, CHECKPOINT_HEAD_UNUSED,
                     CHECKPOINT_OF_LOST_STATE, sizeof CHECKPOINT_OF_LOST_STATE - 1, error,
                     error_size) != 0) {
-        return FILE_ERROR;
+        return STATE_LOAD_FAILED;
     }
     return state_load_records(daemon->state, STATE_CHECKPOINT, file, error, error_size);
 }
@@ -368,13 +393,13 @@ static void note_if_nothing_was_sent(struct daemon *daemon, int loaded,
                                      const struct state_record *last, bool nothing_was_sent) {
     /* What this segment has sent says nothing about the time before it. */
     const bool has_no_earlier_usage =
-        loaded == FILE_MISSING || loaded == STATE_DAMAGED ||
+        loaded == STATE_LOAD_MISSING || loaded == STATE_DAMAGED ||
         (last != NULL && last->digest == checkpoint_segment_id(daemon));
 
     if (!has_no_earlier_usage || daemon->conf->clustered) {
         return;
     }
-    if (nothing_was_sent || (loaded == FILE_MISSING && !had_quota_before(daemon))) {
+    if (nothing_was_sent || (loaded == STATE_LOAD_MISSING && !had_quota_before(daemon))) {
         checkpoint_make_workers_await_bridge(daemon, KNOWN_WINDOWS_ALL);
     }
 }
@@ -398,7 +423,9 @@ static void restore_usage(struct daemon *daemon, const struct state_records *fil
     checkpoint_make_workers_await_bridge(daemon, KNOWN_WINDOWS_UNCHANGED);
     read_records(daemon, file, nothing_was_sent);
 
-    /* The file says nothing about the time since the workers stopped waiting for a bridge. */
+    /* The file was written up to age + SLACK_S ago, and covers the first waited_s of that time.
+     * What workers have sent in the rest is unknown, so the usage is known only for windows that
+     * are longer than that rest. If there is no rest, it is known for all. */
     const uint64_t known_above_s =
         age + SLACK_S > waited_s ? age + SLACK_S - waited_s : KNOWN_WINDOWS_ALL;
     checkpoint_make_workers_await_bridge(daemon, known_above_s);
@@ -417,9 +444,10 @@ int checkpoint_load(struct daemon *daemon, bool nothing_was_sent, char *error, s
     }
 
     const int loaded = load_file(daemon, &file, error, error_size);
-    const struct state_record *last = loaded > FILE_MISSING ? &file.record[file.count - 1] : NULL;
+    const struct state_record *last = is_loaded(loaded) ? &file.record[file.count - 1] : NULL;
     note_if_nothing_was_sent(daemon, loaded, last, nothing_was_sent);
     if (last == NULL) {
+        /* Only STATE_LOAD_FAILED, which is -1, stops the start. STATE_LOAD_MISSING is 0. */
         return loaded == STATE_DAMAGED ? 0 : loaded;
     }
 
@@ -481,6 +509,15 @@ static void report_downtime_to_core(struct daemon *daemon) {
     }
 }
 
+/* Each call continues at the first of these stages that applies:
+ *
+ *     loaded_time == 0   there is nothing to age, or it is done
+ *     clock_offset == 0  wait until the members agree on the time. Workers get no advance for the
+ *                        restored quotas until `age_by`, which the first session sets
+ *     !has_time          wait until the checkpoint has stored that time
+ *     aging_cursor == 0  age the faults, unless `loaded_unaged`, and the first batch of counters
+ *     otherwise          age the next batch. After the last one, request a rewrite
+ */
 void checkpoint_age_by_downtime(struct daemon *daemon) {
     struct checkpoint *checkpoint = &daemon->checkpoint;
 
