@@ -3,7 +3,8 @@
 /**
  * Detect a main loop that hangs, so that the bridge is restarted. This file sends keep-alive
  * messages to systemd's watchdog, and also runs a thread of its own that aborts the process if the
- * loop stops making progress. The setup is not thread-safe, because it reads the environment.
+ * loop stops making progress. The keep-alive part is not thread-safe, because it reads the
+ * environment.
  */
 #include <pthread.h>
 #include <signal.h>

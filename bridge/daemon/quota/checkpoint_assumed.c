@@ -21,6 +21,10 @@ enum {
     /* The allowance for counters without a line ends after this time unless it is renewed, because
      * a bridge of an earlier version may have taken over. */
     UNLISTED_MS = 60000,
+    /* As rate_unlisted.crashes: quotas whose window reaches back to a fault must wait. */
+    WAIT_FOR_BRIDGE = 0,
+    /* As base_shares_up_to: the assumption holds under windows of any length. */
+    ALL_WINDOWS = 0,
 };
 
 bool checkpoint_is_frozen(const struct daemon *daemon) {
@@ -103,6 +107,12 @@ static bool whole_limit_was_stated_since(const struct daemon *daemon, int64_t si
     return false;
 }
 
+/* The resulting terms divide the unlisted quotas by the length of their window:
+ *
+ *     up to terms.seconds          no fault is within the window, so workers just begin
+ *     longer, terms.crashes > 0    workers first count the usage that is assumed for those crashes
+ *     longer, WAIT_FOR_BRIDGE      only the bridge can count what is assumed, so workers wait
+ */
 void checkpoint_allow_use_of_unstored_quotas(struct daemon *daemon) {
     const struct checkpoint *checkpoint = &daemon->checkpoint;
     struct control_assumed *assumed = &daemon->checkpoint.assumed;
@@ -111,9 +121,8 @@ void checkpoint_allow_use_of_unstored_quotas(struct daemon *daemon) {
     const int64_t window_start = now - conf_padded_window_ms(checkpoint->longest_window);
     struct rate_unlisted terms = {.until = daemon->now + UNLISTED_MS};
 
-    /* `clean_since` becomes the time after which there was no fault. It starts where the longest
-     * possible window begins. Forget the crashes and statements from before that; both lists have
-     * their oldest entry last. */
+    /* 1. Forget what no window can reach any more. Until step 3, `clean_since` is the time at which
+     * the longest possible window begins. Both lists have their oldest entry last. */
     int64_t clean_since = now - max_window_ms;
     while (assumed->crashes > 0 && assumed->crash[assumed->crashes - 1].since <= clean_since) {
         assumed->crashes--;
@@ -126,39 +135,40 @@ void checkpoint_allow_use_of_unstored_quotas(struct daemon *daemon) {
     /* Forget a lost state when it has left the longest window under which it counts. */
     const uint32_t up_to = assumed->base_shares_up_to;
     assumed->base_shares =
-        assumed->base_shares && assumed->base_shares_since >
-                                    (up_to != 0 ? now - conf_padded_window_ms(up_to) : clean_since);
+        assumed->base_shares &&
+        assumed->base_shares_since >
+            (up_to != ALL_WINDOWS ? now - conf_padded_window_ms(up_to) : clean_since);
 
-    /* Count the crashes within the longest window that is configured. If this number is 0, a quota
-     * whose window reaches back to a fault waits for the bridge. */
+    /* 2. Count the crashes within the longest window that is configured. Workers cannot add their
+     * usage if a statement has exempted a whole limit, because it then counts under only some. */
     while (terms.crashes < assumed->crashes && assumed->crash[terms.crashes].since > window_start) {
         terms.crashes++;
     }
     if (terms.crashes > 0 &&
         whole_limit_was_stated_since(daemon, assumed->crash[terms.crashes - 1].since)) {
-        terms.crashes = 0;
+        terms.crashes = WAIT_FOR_BRIDGE;
     }
 
-    /* Move on to the last fault. Nothing is assumed under windows that begin after it. Workers can
-     * add the usage for crashes by themselves, but only the bridge can add that for a lost state.
-     */
+    /* 3. Move `clean_since` forward to the last fault, if there is one. Only the bridge can add the
+     * usage for a lost state, so workers wait if that is within a configured window. */
     clean_since = assumed->crashes > 0 ? assumed->crash[0].since : clean_since;
     if (assumed->base_shares) {
         clean_since = MAX(assumed->base_shares_since, clean_since);
-        terms.crashes = assumed->base_shares_since > window_start ? 0 : terms.crashes;
+        terms.crashes = assumed->base_shares_since > window_start ? WAIT_FOR_BRIDGE : terms.crashes;
     }
     terms.seconds = now > clean_since ? (uint32_t)((now - clean_since) / 1000) : 0;
 
+    /* 4. Publish the terms, or withdraw them by terms that have ended. */
     const bool allowed =
         checkpoint->stored != 0 && !checkpoint->closed && !checkpoint_is_frozen(daemon);
     control_allow_unstored_quotas(daemon->control,
                                   allowed ? terms : (struct rate_unlisted){.until = 0});
 }
 
-/* Return the wider of two bounds on windows, where 0 stands for all windows. */
+/* Return the wider of two bounds on windows, either of which can be ALL_WINDOWS. */
 static uint32_t wider_window_bound(uint32_t a, uint32_t b) {
-    if (a == 0 || b == 0) {
-        return 0;
+    if (a == ALL_WINDOWS || b == ALL_WINDOWS) {
+        return ALL_WINDOWS;
     }
     return MAX(a, b);
 }
