@@ -40,13 +40,13 @@ enum {
 /* ---- the age of a single host's file ---- */
 
 /* Return how many seconds ago a record was written. The result decides what is restored:
+ * - AGE_IN_CLUSTER: all usage, which is aged by the downtime later.
+ * - AGE_MIN_S: all usage, with the ages that the record has.
+ * - More: the usage of quotas whose window is longer than that, made older by so many seconds.
+ * - AGE_UNUSABLE: no usage, because no window is that long, and no window becomes known. The
+ *   segment that has written the record gets only the assumptions back.
  *
- *     result          its ages grow by       lines for later (usage_line.later)  known windows
- *     AGE_IN_CLUSTER  nothing, for now       a cluster writes none               not used
- *     AGE_MIN_S       nothing                count as sent now                   follow from it
- *     more            so many seconds        count as sent now                   follow from it
- *     AGE_UNUSABLE    nothing                are skipped                         do not change
- */
+ * In the two middle cases, what workers could still send (usage_line.later) is restored as new. */
 static uint64_t record_age_seconds(const struct daemon *daemon, const struct state_record *record) {
     const char *boot = daemon->checkpoint.boot;
     int64_t age = (int64_t)time(NULL) - (int64_t)record->epoch - SLACK_S;
