@@ -29,12 +29,50 @@ enum {
 };
 
 /* Hash the binding and address of a connection, because a receiver can block one address of this
- * host and accept the others. */
+ * host and accept the others. A row has room for only 8 bits of the hash. If two sources have the
+ * same, mail that is accepted from one also ends the report about the other. */
 static char hash_source(const struct slotshare_connection *connection) {
     const struct identity from =
         identity_split(connection->binding != NULL ? connection->binding : "");
     return (char)(3 * hash_name(from.binding, strlen(from.binding)) +
                   hash_name(from.address, strlen(from.address)));
+}
+
+/* Add a reply and its source to a row that has its name already, and store that row in *target. */
+static void pack_and_store_row(struct blocked_words *target, struct blocked *row,
+                               const struct slotshare_connection *connection, const char *reply,
+                               uint64_t now) {
+    back_off_sanitize_reply(row->reply, reply);
+
+    /* The name of a blocklist is often late in the reply, so continue it after the name's NUL.
+     * Sanitizing replaces bytes one for one and drops blanks at the end, so the length of the first
+     * part is also an offset into `reply`. */
+    char rest_of_reply[sizeof row->reply] = "";
+    const size_t name_size = strnlen(row->name, sizeof row->name - 1) + 1;
+    if (strlen(reply) > CONF_REPLY_MAX) {
+        back_off_sanitize_reply(rest_of_reply, reply + strlen(row->reply));
+    }
+    (void)snprintf(row->name + name_size, sizeof row->name - name_size, "%s", rest_of_reply);
+
+    row->reply[SOURCE_BYTE] = hash_source(connection);
+    row->last = now;
+    row->replies++;
+    atomic_copy_store(target->word, row, sizeof *row);
+}
+
+/* Copy the receiver's name out of a row, and join the two parts of its reply. Each length is
+ * limited, because the row may be torn. *stat must have zeros in both texts. */
+static void unpack_name_and_reply(const struct blocked *row, struct slotshare_blocked_stat *stat) {
+    const size_t name_length = strnlen(row->name, sizeof row->name - 1);
+    memcpy(stat->receiver, row->name, name_length);
+
+    const char *rest_of_reply = row->name + name_length + 1;
+    const int rest_max = (int)(sizeof row->name - name_length - 1);
+    (void)snprintf(stat->reply, sizeof stat->reply, "%.*s%.*s", CONF_REPLY_MAX, row->reply,
+                   rest_max, rest_of_reply);
+
+    text_sanitize_ascii(stat->receiver);
+    text_sanitize_ascii(stat->reply);
 }
 
 void blocking_receiver_record(const struct segment *segment,
@@ -50,7 +88,7 @@ void blocking_receiver_record(const struct segment *segment,
     const uint64_t now = clock_boot();
 
     /* Find the receiver's row, or else the one whose last reply is the oldest. `target` is the best
-     * row so far, and `row` a copy of it. */
+     * row so far, and `row` a copy of it, so the loop ends once `row` has the receiver's key. */
     for (int i = 0; i < BLOCKED && row.key != key; i++) {
         struct blocked candidate;
         atomic_copy_load(&candidate, rows[i].word, sizeof candidate);
@@ -66,20 +104,7 @@ void blocking_receiver_record(const struct segment *segment,
         memcpy(row.name, name, sizeof name);
     }
 
-    back_off_sanitize_reply(row.reply, reply);
-
-    /* The name of a blocklist is often late in the reply, so continue it after the name's NUL. */
-    char rest_of_reply[sizeof row.reply] = "";
-    const size_t name_size = strnlen(row.name, sizeof row.name - 1) + 1;
-    if (strlen(reply) > CONF_REPLY_MAX) {
-        back_off_sanitize_reply(rest_of_reply, reply + strlen(row.reply));
-    }
-    (void)snprintf(row.name + name_size, sizeof row.name - name_size, "%s", rest_of_reply);
-
-    row.reply[SOURCE_BYTE] = hash_source(connection);
-    row.last = now;
-    row.replies++;
-    atomic_copy_store(target->word, &row, sizeof row);
+    pack_and_store_row(target, &row, connection, reply, now);
 }
 
 /* Return whether mail that the receiver `accepting` has taken shows that the receiver `blocking`
@@ -111,13 +136,15 @@ int blocking_receiver_forget(const struct segment *segment,
     for (int i = 0; i < BLOCKED; i++) {
         struct blocked row;
         atomic_copy_load(&row, rows[i].word, sizeof row);
-        row.name[sizeof row.name - 1] = '\0';
+        row.name[sizeof row.name - 1] = '\0'; /* a torn row may lack its NUL */
 
         if (row.key != 0 && speaks_for(name, row.name) &&
             row.reply[SOURCE_BYTE] == hash_source(connection)) {
             atomic_copy_store(rows[i].word, &(struct blocked){0}, sizeof row);
         }
     }
+
+    /* This is the result of slotshare_report_for(), to which acceptance is no complaint. */
     return SLOTSHARE_REPLY_OTHER;
 }
 
@@ -137,13 +164,7 @@ int slotshare_stat_blocked(slotshare *handle, slotshare_blocked_visitor visit, v
 
         struct slotshare_blocked_stat stat = {
             .age_ms = now - row.since, .last_ms = now - row.last, .replies = row.replies};
-        /* Join the two parts of the reply. Limit each length, because the row may be torn. */
-        const size_t name_length = strnlen(row.name, sizeof row.name - 1);
-        memcpy(stat.receiver, row.name, name_length);
-        (void)snprintf(stat.reply, sizeof stat.reply, "%.*s%.*s", CONF_REPLY_MAX, row.reply,
-                       (int)(sizeof row.name - name_length - 1), row.name + name_length + 1);
-        text_sanitize_ascii(stat.receiver);
-        text_sanitize_ascii(stat.reply);
+        unpack_name_and_reply(&row, &stat);
 
         if (visit(&stat, arg)) {
             break;

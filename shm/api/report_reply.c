@@ -100,7 +100,8 @@ static uint32_t count_local_accepted_connections(const struct segment *segment, 
     uint32_t refused_records[REPORTS + 1] = {latest->record};
     uint32_t refused = latest->record != 0 ? 1 : 0;
 
-    /* Collect the slot records of the refused connections that are still open, each only once. */
+    /* Collect the slot records of the refused connections that are still open, each only once.
+     * A report without a record yields the index UINT32_MAX, which no held slot has. */
     for (uint32_t i = 0; i < REPORTS; i++) {
         struct report report;
         bool is_refused =
@@ -118,6 +119,7 @@ static uint32_t count_local_accepted_connections(const struct segment *segment, 
         }
     }
 
+    /* The cast makes SLOTSHARE_UNLIMITED the highest number, which in_use never reaches. */
     const uint32_t in_use = (uint32_t)counter_in_use(segment, &segment->counters[index]);
     if (refused == 0 && in_use >= (uint32_t)limit) {
         refused = 1; /* the refused slot was released, and the next connection has taken it */
@@ -221,8 +223,24 @@ static void note_cause_of_throttle(struct conf_override *throttle,
     memcpy(throttle->lowered.reply, report->reply, sizeof report->reply);
 }
 
+/* Add the counter's id to a report, and the numbers of open and of accepted connections to both
+ * the report and the refusal. Both get the higher of their numbers of open connections. */
+static void complete_report(const struct segment *segment, uint32_t index,
+                            const struct conf_override *throttle, struct back_off_refusal *refusal,
+                            struct report *report) {
+    report->in_use = MAX(report->in_use, refusal->open);
+    refusal->open = report->in_use;
+    report->counter = counter_unique_id(segment, index);
+
+    refusal->accepted = count_local_accepted_connections(segment, index, report, throttle->limit);
+    if (refusal->shared && back_off_is_adaptive(refusal->by) && report->node == FROM_WORKER) {
+        report->accepted = refusal->accepted + 1;
+    }
+}
+
 /* Store a reply to a counter, and throttle that counter if there are enough. For a limit that is
  * only observed, store a throttle that is already over, so that the log shows it.
+ * Every path ends with caps_apply_throttle(), directly or through back_off_apply().
  * @param node  the member that got the reply */
 static void record_reply_and_throttle(const struct segment *segment, const struct ruleset *rules,
                                       const struct ruleset_match *match, uint32_t index,
@@ -252,21 +270,15 @@ static void record_reply_and_throttle(const struct segment *segment, const struc
         return;
     }
 
-    /* Begin from the throttle in force, but never above the configured limit. */
+    /* Begin from the throttle in force, but never above the configured limit. `last` is valid
+     * even if throttle_read() has returned false. */
     if (!is_throttled) {
         throttle = (struct conf_override){.limit = match->limit, .last = throttle.last};
     }
     throttle.limit =
         cap_decode_limit(cap_min(cap_encode_limit(throttle.limit), cap_encode_limit(match->limit)));
 
-    /* Complete the report, and put it into the ring. */
-    report->in_use = MAX(report->in_use, refusal.open);
-    refusal.open = report->in_use;
-    report->counter = counter_unique_id(segment, index);
-    refusal.accepted = count_local_accepted_connections(segment, index, report, throttle.limit);
-    if (refusal.shared && back_off_is_adaptive(refusal.by) && report->node == FROM_WORKER) {
-        report->accepted = refusal.accepted + 1;
-    }
+    complete_report(segment, index, &throttle, &refusal, report);
     const uint64_t number = claim_row_in_reply_ring(segment, now);
     atomic_copy_store_row(segment->reports[number % REPORTS].word, number, report, sizeof *report);
     doorbell_ring(segment->header);
@@ -298,6 +310,26 @@ static bool config_allows_throttle(const struct ruleset_match *match,
     return back_off_applies_to_window(match->seconds, throttle->lowered.by);
 }
 
+/* Raise a first penalty that has just begun, if the other nodes had more connections open.
+ * @param throttle  a copy of found->override, which this changes
+ * @return whether a raised throttle was stored */
+static bool raise_first_penalty(const struct segment *segment, const struct throttle_entry *found,
+                                const struct ruleset_match *match, struct conf_override *throttle) {
+    const bool is_first_penalty = throttle->lowered.times == 1 && throttle->lowered.bad == 0;
+    if (!is_first_penalty ||
+        (int64_t)clock_boot() >= back_off_step_began_ms(throttle) + BACK_OFF_SUM_MS) {
+        return false;
+    }
+
+    const uint32_t open = cap_min(throttle_count_open_connections(segment, found->index),
+                                  cap_encode_limit(match->limit));
+    throttle->limit = (int32_t)((uint64_t)open * throttle->lowered.by.percent / 100);
+    if (throttle->limit <= found->override.limit) {
+        return false;
+    }
+    return back_off_apply(segment, found->index, throttle, /* received = */ false);
+}
+
 bool back_off_correct_throttle(const struct segment *segment, const struct throttle_entry *found) {
     struct conf_override throttle = found->override;
     struct ruleset_match match;
@@ -307,6 +339,7 @@ bool back_off_correct_throttle(const struct segment *segment, const struct throt
         return false;
     }
 
+    /* End a throttle that the configuration no longer allows. */
     if (caps_resolve_counter(segment, throttle.counter, &match, &rules_generation) !=
             SLOTSHARE_OK ||
         !config_allows_throttle(&match, &throttle)) {
@@ -314,6 +347,7 @@ bool back_off_correct_throttle(const struct segment *segment, const struct throt
         return back_off_apply(segment, found->index, &throttle, /* received = */ false);
     }
 
+    /* Let an adaptive throttle learn from the connections that are open now. */
     if (back_off_is_adaptive(throttle.lowered.by)) {
         const bool changed = throttle_note_open_connections(segment, found->index);
         if (changed) {
@@ -322,20 +356,7 @@ bool back_off_correct_throttle(const struct segment *segment, const struct throt
         return changed;
     }
 
-    /* Raise a first penalty that has just begun, if the other nodes had more connections open. */
-    const bool is_first_penalty = throttle.lowered.times == 1 && throttle.lowered.bad == 0;
-    if (!is_first_penalty ||
-        (int64_t)clock_boot() >= back_off_step_began_ms(&throttle) + BACK_OFF_SUM_MS) {
-        return false;
-    }
-
-    const uint32_t open = cap_min(throttle_count_open_connections(segment, found->index),
-                                  cap_encode_limit(match.limit));
-    throttle.limit = (int32_t)((uint64_t)open * throttle.lowered.by.percent / 100);
-    if (throttle.limit <= found->override.limit) {
-        return false;
-    }
-    return back_off_apply(segment, found->index, &throttle, /* received = */ false);
+    return raise_first_penalty(segment, found, &match, &throttle);
 }
 
 /* ---- reporting ---- */
@@ -390,10 +411,12 @@ static bool is_answered_by_throttle(const struct ruleset_match *match, bool is_t
  * accepted also counts as a strike against the pace. After STRIKES_OF_A_RATE in a row, what the
  * throttle has learned is wrong, and it is ended.
  * @param report  gets the counter's id
- * @return true: the receiver limits the rate, so the reply must not throttle the counter */
-static bool pace_if_none_is_accepted(const struct segment *segment,
-                                     const struct slotshare_connection *connection, uint32_t index,
-                                     struct pacing_reply full_reply, struct report *report) {
+ * @return true: the receiver limits the rate, so the reply must not throttle the counter;
+ *         false: the reply is no strike, or was recorded as one of the first few */
+static bool add_strike_if_none_is_accepted(const struct segment *segment,
+                                           const struct slotshare_connection *connection,
+                                           uint32_t index, struct pacing_reply full_reply,
+                                           struct report *report) {
     struct conf_override throttle;
     const uint32_t in_use = (uint32_t)counter_in_use(segment, &segment->counters[index]);
 
@@ -433,7 +456,7 @@ static int throttle_for_reply(const struct segment *segment,
     const struct ruleset_match *best[LIMIT_SETS] = {NULL, NULL};
     unsigned score[LIMIT_SETS];
     bool has_limit = false;
-    struct ruleset rules;
+    struct ruleset rules; /* of the last lookup; the same for both, unless a reload intervenes */
 
     /* Find the best limit of each set. The message's come first, because whether they limit
      * anything decides if a connection's counter without a limit is a candidate. */
@@ -464,14 +487,16 @@ static int throttle_for_reply(const struct segment *segment,
             continue;
         }
 
+        /* A throttle answers this reply, even if there is no counter to store it against. */
         needs_pace = false;
         if (counter_find(segment, best[set]->counter, best[set]->length, &index, &generation) !=
             SLOTSHARE_OK) {
             continue;
         }
 
+        /* Do not throttle if the receiver turns out to limit the rate of connections. */
         if (back_off_is_adaptive(best[set]->back_off) &&
-            pace_if_none_is_accepted(segment, connection, index, full_reply, &own_report)) {
+            add_strike_if_none_is_accepted(segment, connection, index, full_reply, &own_report)) {
             continue;
         }
         record_reply_and_throttle(segment, &rules, best[set], index, ruleset_summary(&rules).node,
@@ -551,7 +576,8 @@ int slotshare_report_for(slotshare *handle, const slotshare_slot *slot,
         report.tag = slot->tag;
         report.record = (uint32_t)slot->record + 1;
     } else {
-        /* Without a slot, any number that no other report has identifies the connection.
+        /* Without a slot, the number of the latest report identifies the connection. Reports that
+         * are made at the same moment can get the same one, and then count as one connection.
          * relaxed: no other data depends on it */
         report.tag = atomic_load_explicit(&handle->segment.header->reports, memory_order_relaxed);
     }
