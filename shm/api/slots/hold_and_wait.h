@@ -16,8 +16,8 @@
 
 /**
  * Return whether to reserve a slot of each counter before `position` while waiting for that one.
- * The answer is also no if other waiters already reserve enough: one slot of a counter, or a
- * twentieth of it.
+ * The answer is also no if other waiters already reserve enough: one slot of a counter, and one
+ * more for each twenty of its open connections.
  * @param kept how many leading counters the caller already has a slot of
  */
 bool hold_and_wait_keeps_slots(const struct segment *segment, const slotshare_counters *counters,
