@@ -4,7 +4,8 @@
  * Keep the segment's tables from filling up: evict idle counters, and grow in place.
  *
  * The tables of owners and slots are as large as their highest use. But recipients choose the
- * domains, so there can be millions of counters. Two mechanisms keep the table from filling up:
+ * domains, so there can be millions of counters. Two mechanisms keep the table from filling up
+ * (capacity.c also trims it while there is room):
  *
  * - Evicting. A counter is evicted if it has no slots in use, the bridge does not use it, and no
  *   slot of it was acquired since the last visit (the clock algorithm: Corbato, "A paging

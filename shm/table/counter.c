@@ -33,6 +33,12 @@ enum {
     NAME_WORDS_MAX = NAME_INLINE + NAME_PART * NAME_PARTS_MAX,
 };
 
+/* The result of a search for a name that the table does not have. */
+enum { NAME_NOT_FOUND = SLOTSHARE_FULL };
+
+/* The result of rate_init_window() if the disk has no space for the window. */
+enum { NO_SPACE_FOR_WINDOW = COUNT_EVICTED };
+
 #define NO_ENTRY UINT32_MAX
 #define GOLDEN_RATIO_FRACTION UINT64_C(0x9e3779b9) /* 0.618 * 2^32 */
 
@@ -64,8 +70,9 @@ static uint32_t claim_free_entry(const struct segment *segment, uint32_t me,
             continue;
         }
 
-        /* release: recovery that sees the claimed entry also sees its owner's record of the
-         * claim */
+        /* Note the claim before winning it. relaxed: the compare-and-swap below releases this
+         * store, so recovery that sees the claimed entry also sees its owner's record of the claim.
+         */
         atomic_store_explicit(&segment->owners[me].claims[claim_number], index + 1,
                               memory_order_relaxed);
         if (atomic_compare_exchange_strong_explicit(&counter->use, &state,
@@ -85,9 +92,9 @@ static void reset_claimed_entry(const struct segment *segment, uint32_t me, stru
                                 uint32_t count) {
     uint32_t generation = atomic_load_explicit(&counter->generation, memory_order_relaxed);
     if (generation % 2 == 0) {
-        /* release fence: a reader that sees a part of the new name also sees the new generation */
         atomic_store_explicit(&counter->generation, generation + 1, memory_order_relaxed);
     }
+    /* release: a reader that sees a part of the new name also sees the new generation */
     atomic_thread_fence(memory_order_release);
 
     /* An evicted entry has the count COUNT_EVICTED, a new one has 0. */
@@ -227,7 +234,7 @@ static bool entry_is_being_removed(const struct counter *counter) {
 }
 
 /* Search a chain once.
- * @return SLOTSHARE_OK: found; SLOTSHARE_FULL: not in this chain, whose head was *head all the
+ * @return SLOTSHARE_OK: found; NAME_NOT_FOUND: not in this chain, whose head was *head all the
  *         time; SLOTSHARE_ESTALE: the chain has changed, search again; SLOTSHARE_EDAMAGED. */
 static int search_hash_chain(const struct segment *segment, const struct name_words *name,
                              uint64_t *head, uint32_t *index, uint32_t *generation) {
@@ -270,7 +277,7 @@ static int search_hash_chain(const struct segment *segment, const struct name_wo
 
     /* The name is absent only if the chain has not changed during the search. */
     atomic_thread_fence(memory_order_acquire);
-    return atomic_load_explicit(bucket, memory_order_acquire) == *head ? SLOTSHARE_FULL
+    return atomic_load_explicit(bucket, memory_order_acquire) == *head ? NAME_NOT_FOUND
                                                                        : SLOTSHARE_ESTALE;
 }
 
@@ -349,7 +356,7 @@ static int build_counter_entry(const struct segment *segment, uint32_t me,
 
     struct counter *counter = &segment->counters[index];
     const uint32_t first_count = is_rate ? rate_init_window(segment, index) : 0;
-    if (first_count == COUNT_EVICTED) { /* the disk has no space for its window */
+    if (first_count == NO_SPACE_FOR_WINDOW) {
         end_claims(segment, me, /* keep = */ false);
         return SLOTSHARE_ECOUNTERS;
     }
@@ -359,7 +366,7 @@ static int build_counter_entry(const struct segment *segment, uint32_t me,
     fill_counter_entry(counter, name);
 
     /* Link a further entry for each part of a long name. Its `cap` names the counter that it
-     * belongs to, as {odd generation:32, link:32}. */
+     * belongs to, as {odd generation:32, link:32}. counter_free_name_entries() relies on that. */
     uint32_t generation = atomic_load_explicit(&counter->generation, memory_order_relaxed);
     _Atomic uint32_t *link = &counter->part;
     uint32_t claim_number = 1;
@@ -394,12 +401,14 @@ int counter_insert(const struct segment *segment, uint32_t me, const char *name,
     pack_name_into_words(segment, name, length, &packed);
 
     /* Search, and link a new entry as the head of the chain that was searched. If that chain has
-     * changed meanwhile, search again with the same entry in hand. */
+     * changed meanwhile, search again with the same entry in hand. The compare-and-swap in the
+     * loop's condition is step 3, the commit point: it succeeds only if the chain is still the one
+     * in which the name was missing. */
     uint32_t new_index = NO_ENTRY; /* not built yet */
     uint32_t odd_generation = 0;
     do {
         int result = find_by_packed_name(segment, &packed, &head, index, generation);
-        if (result != SLOTSHARE_FULL) {
+        if (result != NAME_NOT_FOUND) {
             /* The name is in the table, or the table is damaged. Another process may have inserted
              * the name while this one built an entry, so free that entry. */
             end_claims(segment, me, /* keep = */ false);
@@ -529,6 +538,7 @@ uint32_t counter_bitmap_next(const struct segment *segment, const _Atomic uint64
 
 /* ---- removing -------------------------------------------------------------------------------- */
 
+/* The results of locate_in_chain(). Only CHAIN_CHANGED is negative, and only IN_CHAIN positive. */
 enum { CHAIN_CHANGED = -1, NOT_IN_CHAIN = 0, IN_CHAIN = 1 };
 
 /* Find an entry in its chain.
@@ -598,7 +608,7 @@ void counter_free_name_entries(const struct segment *segment, uint32_t index) {
     struct counter *counter = &segment->counters[index];
     uint32_t generation = atomic_load_explicit(&counter->generation, memory_order_relaxed);
     /* Each part names its counter by the odd generation under which it was built, which is two
-     * below the present one. */
+     * below the present one: publishing the counter has added 1, and so has evicting it. */
     uint64_t parent_id = (uint64_t)(generation - 2) << 32 | (index + 1);
 
     /* Collect the parts that still belong to this counter. */
@@ -646,7 +656,9 @@ void counter_recover_interrupted_insert(const struct segment *segment, uint32_t 
         } while (place < 0 && tries++ < CHAIN_TRIES);
     }
 
-    /* An entry that is linked is in the table, so finish its insertion. Otherwise free it. */
+    /* An entry that is linked is in the table, so finish its insertion. Otherwise free it. That
+     * includes an entry whose chain is still CHAIN_CHANGED after all tries, and so counts as
+     * damaged. */
     const bool linked = place > 0; /* IN_CHAIN */
     uint32_t generation = atomic_load_explicit(&counter->generation, memory_order_relaxed);
     if (linked && generation % 2 != 0) {

@@ -103,8 +103,8 @@ struct pace_row *paces_find(const struct segment *segment, const struct pace_nam
 }
 
 /* Find a pace, or add it. Two processes that add the same pace choose the same row, so the one that
- * loses the race finds it afterwards.
- * @return NULL: there is no table */
+ * loses the race finds it afterwards, if the winner has named it by then.
+ * @return NULL: there is no table, or the race was lost and the pace is not found */
 static struct pace_row *find_or_add_pace(const struct segment *segment,
                                          const struct pace_names *names) {
     struct pace_row *row = paces_find(segment, names);

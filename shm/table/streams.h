@@ -38,7 +38,8 @@ struct stream_state stream_read(const struct stream_row *row);
  * @return false: another caller has changed it meanwhile */
 bool stream_write(struct stream_row *row, const struct stream_state *state);
 
-/** Keep a stream for about ten minutes after a pause that begins now. */
+/** Keep a stream for about ten minutes after a pause that begins now. This tries only once, so it
+ * has no effect if another process changes the stream's key at the same moment. */
 void stream_keep(const struct segment *segment, struct stream_row *row, uint32_t pause_ms);
 
 /** Return false if that time is up for all streams. */

@@ -13,8 +13,9 @@
  * after its natural end, so that neither a late message nor a returning node revives it.
  *
  * Updates are copy-on-write: they fill a free row, and then swap the counter's reference to it. So
- * all functions are lock-free, and a process that dies in one has changed all or nothing. Times are
- * on clock_boot().
+ * all functions are lock-free, and a process that dies in one has changed all or nothing. A
+ * throttle's `ms` is on clock_boot(). Its `until` is in seconds of the wall clock, except in a
+ * tombstone, and its version is at least the wall-clock time of the change.
  */
 #include "shm/segment/segment.h"
 

@@ -33,18 +33,20 @@ uint32_t fairness_add_waiter(struct counter *counter, struct owner *owner, uint3
                              uint32_t round_bit) {
     uint32_t turns = atomic_load_explicit(&counter->turns, memory_order_relaxed);
 
-    /* Any binding but the one that was served last switches the round-robin on. */
+    /* Any binding but the one that was served last switches the round-robin on. So does every
+     * waiter with priority, because the stored binding never has FAIRNESS_PRIORITY. */
     if (!(turns & MIXED) && turns % FAIRNESS_BINDINGS != binding) {
         turns = atomic_fetch_or_explicit(&counter->turns, MIXED, memory_order_relaxed) | MIXED;
     }
 
     /* While bindings are mixed, the futex bit follows from the owner's record and not from the
-     * round. So a wake-up for this waiter disturbs few others. */
+     * round. So a wake-up for this waiter disturbs few others. The records are an array, so the
+     * address divided by the size gives neighbouring records consecutive bits. */
     const uint32_t bit_number = turns & MIXED
                                     ? (uint32_t)((uintptr_t)owner / sizeof *owner % FUTEX_BITS)
                                     : (uint32_t)__builtin_ctz(round_bit);
     atomic_store_explicit(&owner->wait_entry,
-                          WAIT_ENTRY_SET | bit_number * FUTEX_BIT_UNIT | binding,
+                          WAIT_ENTRY_SET | (bit_number * FUTEX_BIT_UNIT) | binding,
                           memory_order_relaxed);
     return UINT32_C(1) << bit_number;
 }
@@ -139,12 +141,14 @@ uint32_t fairness_choose_waiter(const struct segment *segment, struct counter *c
                           (mixed ? MIXED : 0) | (is_priority_turn ? last_binding : binding),
                           memory_order_relaxed);
 
+    /* Bindings take turns in rising order, so a hash that is not higher begins a new round. This
+     * compares with the last ordinary binding also in a turn of the priority callers. */
     *wrapped = binding <= last_binding;
-    return UINT32_C(1) << (next.wait_entry / FUTEX_BIT_UNIT % FUTEX_BITS);
+    return UINT32_C(1) << ((next.wait_entry / FUTEX_BIT_UNIT) % FUTEX_BITS);
 }
 
 void fairness_mark_targeted_wakeup(struct counter *counter, uint32_t step) {
-    atomic_fetch_or_explicit(&counter->turns, TARGETED | step % STEPS * STEP_UNIT,
+    atomic_fetch_or_explicit(&counter->turns, TARGETED | ((step % STEPS) * STEP_UNIT),
                              memory_order_relaxed);
 }
 
@@ -156,5 +160,5 @@ void fairness_unmark_targeted_wakeup(struct counter *counter) {
 
 bool fairness_wakeup_is_targeted(const struct counter *counter, uint32_t step) {
     const uint32_t turns = atomic_load_explicit(&counter->turns, memory_order_relaxed);
-    return turns & TARGETED && turns / STEP_UNIT % STEPS == step % STEPS;
+    return (turns & TARGETED) != 0 && (turns / STEP_UNIT) % STEPS == step % STEPS;
 }

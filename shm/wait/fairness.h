@@ -51,7 +51,9 @@ uint32_t fairness_choose_waiter(const struct segment *segment, struct counter *c
 uint32_t fairness_count_priority_waiters(const struct segment *segment, uint32_t index);
 
 /** Set, clear or test the note that the wake-up at this step of the futex is meant for one chosen
- * waiter. Others with the same futex bit also wake up, and go back to sleep. */
+ * waiter. Others with the same futex bit also wake up, and go back to sleep. Set the note only
+ * directly after fairness_choose_waiter() has chosen a waiter: that clears the previous step, into
+ * which the new one would otherwise be ORed. */
 void fairness_mark_targeted_wakeup(struct counter *counter, uint32_t step);
 void fairness_unmark_targeted_wakeup(struct counter *counter);
 bool fairness_wakeup_is_targeted(const struct counter *counter, uint32_t step);

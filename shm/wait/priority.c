@@ -8,7 +8,15 @@
  * served. After three of them, the next slot is for an ordinary caller, which ends the streak.
  * The time in the word makes all this a lease, which only the callers that have the turn renew.
  *
- * Pure functions compute the next state, and loops of compare-and-swap store it.
+ * These events change the word:
+ *
+ *   priority caller refused  sets PRIORITY_WAITS
+ *   ordinary caller refused  sets ORDINARY_WAITS, unless the word is 0
+ *   priority caller served   clears PRIORITY_WAITS unless more wait; adds to the streak
+ *   ordinary caller served   clears the streak and ORDINARY_WAITS
+ *
+ * The state_after_...() functions compute the next state from the word and the coarse clock, and
+ * store nothing. Loops of compare-and-swap store it.
  */
 #include "shm/wait/priority.h"
 
@@ -28,6 +36,8 @@ enum {
     WANTED_MS = 1000,  /* how long a refused priority caller counts as waiting */
 };
 _Static_assert(4 * STREAK_UNIT == 1 << TIME_SHIFT, "the fields have no gaps");
+
+#define KEEP_ALL_BITS UINT32_MAX /* a mask that clears nothing */
 
 /* Return the word with the present time in its time field, which renews the lease. */
 static uint32_t stamp_with_current_time(uint32_t word) {
@@ -74,7 +84,7 @@ bool priority_caller_is_waiting(const struct counter *counter) {
  * ordinary callers, they are gone, and the turn returns to the priority callers.
  * @param has_lapsed  the lease is older than PRIORITY_MS */
 static uint32_t state_after_priority_refusal(uint32_t word, bool has_lapsed) {
-    uint32_t kept_bits = UINT32_MAX;
+    uint32_t kept_bits = KEEP_ALL_BITS;
     if (is_turn_of_ordinary_callers(word) && has_lapsed) {
         kept_bits = ~(uint32_t)(STREAK_FULL | ORDINARY_WAITS);
     }
@@ -90,7 +100,7 @@ static uint32_t state_after_priority_refusal(uint32_t word, bool has_lapsed) {
  * which lets the streak grow. */
 static uint32_t state_after_ordinary_refusal(uint32_t word) {
     const bool priority_caller_is_gone = state_age_ms(word) >= WANTED_MS;
-    const uint32_t kept_bits = priority_caller_is_gone ? ~(uint32_t)PRIORITY_WAITS : UINT32_MAX;
+    const uint32_t kept_bits = priority_caller_is_gone ? ~(uint32_t)PRIORITY_WAITS : KEEP_ALL_BITS;
     word &= kept_bits;
     if (word == 0) {
         return 0;

@@ -29,8 +29,8 @@ enum {
     ROUNDS = 256,
     STEP_UNIT = ROUND_UNIT * ROUNDS,
     QUEUE_FLAGS = WAIT_QUEUES | WAIT_NEXT,
-    ALL_FLAGS = ROUND_UNIT - 1,
-    FUTEX_BITS = 32, /* in the set of a ..._BITSET operation */
+    FLAGS_MASK = ROUND_UNIT - 1, /* the whole field, unlike WAIT_ALL, which lacks WAIT_NEXT */
+    FUTEX_BITS = 32,             /* in the set of a ..._BITSET operation */
 };
 
 /* Short times in this file are in quarters of a millisecond. */
@@ -139,7 +139,7 @@ bool wait_sleep(struct counter *counter, uint32_t *value, const struct wait_pass
     const struct timespec deadline = to_timespec(now + timeout_ms * QUARTERS_PER_MS);
 
     /* The turn is fixed at the first sleep: this round for a thread that was served in an earlier
-     * one, and otherwise the next. */
+     * one, and otherwise the next. So the negation is the number of rounds to wait, 0 or 1. */
     if (turn->bit == 0) {
         *turn = (struct wait_turn){
             .bit = futex_bit_for_round(*value, !was_served_in_earlier_round(counter, *value, pass)),
@@ -154,7 +154,9 @@ bool wait_sleep(struct counter *counter, uint32_t *value, const struct wait_pass
     const bool chosen = owner != NULL && fairness_remove_waiter(owner);
 
     /* A wake-up that is meant for one chosen waiter also reaches others with the same futex bit,
-     * and these must ignore it. relaxed: affects only the order of waiters */
+     * and these must ignore it. So the sleep counts as a wake-up if this waiter was chosen, or if
+     * it was woken and nobody in particular was meant. relaxed: affects only the order of waiters
+     */
     const uint32_t after = atomic_load_explicit(&counter->wait, memory_order_relaxed);
     if (!chosen && (!woken || fairness_wakeup_is_targeted(counter, after / STEP_UNIT))) {
         return false;
@@ -183,8 +185,11 @@ static uint32_t clear_wake_flags(struct counter *counter, uint32_t flags, uint32
             break;
         }
 
-        /* Clear the flags, add a step, and perhaps add a round. Rounds count turns of sleepers, so
-         * if only queues wait, each release starts a round. */
+        /* The next word differs in all three fields:
+         *   flags  `flags` are cleared, except kept_for_queue if the slot is for a queue
+         *   step   advances by one
+         *   round  advances by one if no thread sleeps. Rounds count turns of sleepers, so if only
+         *          queues wait, each release starts a round */
         next = (value & ~(next_slot_is_for_queue(value) ? flags & ~kept_for_queue : flags)) +
                STEP_UNIT + (value & WAIT_SLEEPERS ? 0 : ROUND_UNIT);
     } while (!atomic_compare_exchange_weak_explicit(&counter->wait, &value, next,
@@ -209,7 +214,9 @@ static bool wake_next_waiter(struct counter *counter, uint32_t value) {
 }
 
 /* Wake a waiter of the binding that has its turn.
- * @return false: there is none, or it is awake already and no priority applies */
+ * @return true: the slot is assigned, because a sleeper was woken, or because a waiter was chosen
+ *         while priority applies; false: none was chosen, or it is awake already without priority
+ */
 static bool wake_next_binding(const struct segment *segment, struct counter *counter,
                               enum priority_turn turn) {
     bool wrapped = false;
@@ -238,6 +245,9 @@ static void wake_waiter_if_any(const struct segment *segment, struct counter *co
     while (value & WAIT_SLEEPERS) {
         /* Claim the slot first, because the waiter can run at once. */
         wait_claim_slot_for_waiter(counter);
+
+        /* Wake by binding. If that wakes nobody, wake by round, but only without priority, which
+         * the rounds ignore. */
         if (wake_next_binding(segment, counter, turn) ||
             (turn == PRIORITY_ANYBODY && wake_next_waiter(counter, value))) {
             return;
@@ -270,7 +280,7 @@ static void wake_queues_and_bridge(const struct segment *segment, const struct c
 }
 
 COLD void wait_wake_slow(const struct segment *segment, struct counter *counter) {
-    uint32_t value = clear_wake_flags(counter, ALL_FLAGS, /* kept_for_queue = */ WAIT_SLEEPERS);
+    uint32_t value = clear_wake_flags(counter, FLAGS_MASK, /* kept_for_queue = */ WAIT_SLEEPERS);
     if (next_slot_is_for_queue(value)) {
         wait_claim_slot_for_waiter(counter);
     } else {
@@ -287,7 +297,7 @@ void wait_wake_all_of_counter(const struct segment *segment, struct counter *cou
 
     /* A waiter can sleep while the bit is clear: an earlier waiter was woken and will set the bit
      * again, or was killed. So wake sleepers without reading the bit. */
-    uint32_t value = clear_wake_flags(counter, ALL_FLAGS, /* kept_for_queue = */ 0);
+    uint32_t value = clear_wake_flags(counter, FLAGS_MASK, /* kept_for_queue = */ 0);
     wake_queues_and_bridge(segment, counter, value);
     (void)futex(&counter->wait, FUTEX_WAKE, INT_MAX, NULL, 0);
 }
@@ -348,7 +358,7 @@ COLD bool wait_free_slot_is_claimed(struct counter *counter) {
      * wrapped. */
     uint32_t left_ms = (until - ((uint32_t)clock_coarse() << CLAIM_TIME_SHIFT)) >> CLAIM_TIME_SHIFT;
     if (until == 0 || (left_ms != 0 && left_ms <= CLAIM_MS)) {
-        return until != 0;
+        return until != 0; /* no claim, or one that is still running */
     }
 
     /* Remove the expired claim. If this fails, there is a new one, which the next acquire sees. */

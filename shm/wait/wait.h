@@ -33,6 +33,7 @@
 #include "shm/segment/segment.h"
 
 enum { WAIT_SLEEPERS = 1, WAIT_QUEUES = 2, WAIT_BRIDGE = 4, WAIT_NEXT = 16 };
+/* The flags that ask for a wake-up. WAIT_NEXT only says who gets the slot. */
 enum { WAIT_ALL = WAIT_SLEEPERS | WAIT_QUEUES | WAIT_BRIDGE };
 
 /**
