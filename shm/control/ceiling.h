@@ -40,5 +40,5 @@ void control_ceiling_raise(struct control *control, uint32_t index, int64_t of_o
 /** Return whether the commit of the pending limits resets the share. */
 bool control_commit_would_reset_share(const struct control *control, uint32_t index);
 
-/** Return whether this node has its part of the throttle, and no node has a connection open. */
+/** Return whether this node's share is at most the throttle, and no node has a connection open. */
 bool control_throttled_counter_is_idle(const struct control *control, uint32_t index);

@@ -138,7 +138,11 @@ static bool has_turn_to_ask(const struct segment *segment, const struct sample *
  *
  * A message needs capacity for all its recipients at once. If several nodes ask for that, each can
  * get a part, and then none could ever send. So a node that gets too little asks only in some
- * turns, by chance, and leaves the capacity to the others in between. */
+ * turns, by chance, and leaves the capacity to the others in between.
+ *
+ * control->name must have the counter's name, as control_counter_read() leaves it.
+ * sample->short_since is updated when the message is compared with the share, and cleared when no
+ * caller wants anything. In all other cases, a shortage that has begun goes on. */
 static int32_t estimate_extra_rate_demand(struct control *control, uint32_t index, int32_t in_use,
                                           int32_t extra_demand, uint64_t now) {
     const struct segment *segment = &control->handle->segment;
@@ -159,7 +163,6 @@ static int32_t estimate_extra_rate_demand(struct control *control, uint32_t inde
         return extra_demand;
     }
 
-    /* The caller has left the counter's name in control->name. */
     if (readonly_cluster_in_use(counter, in_use) + message_size >
         control_counter_limit(control, control->name)) {
         return 0; /* no share would help, and smaller messages elsewhere can use the rest */
@@ -180,6 +183,13 @@ static int32_t estimate_extra_rate_demand(struct control *control, uint32_t inde
     return MAX(message_size, extra_demand);
 }
 
+/* The result is the sum of two parts, and at most CONF_LIMIT_MAX:
+ *
+ *   served    what is in use, but under an observed limit at most the share
+ *   unserved  the larger of what is in use above such a share (above_share), and of the callers
+ *             that wait or were refused recently (extra_demand)
+ *
+ * This also updates the counter's sample, so each call is one reading. */
 int32_t control_estimate_demand(struct control *control, uint32_t index, int32_t in_use) {
     const struct counter *counter = &control->handle->segment.counters[index];
     struct sample *sample = &control->sample[index];
@@ -191,7 +201,7 @@ int32_t control_estimate_demand(struct control *control, uint32_t index, int32_t
     /* If an observed limit were enforced, the connections above the share would be refused, and
      * would try again. So they are taken out of in_use here, and count as unserved callers at the
      * end. */
-    int32_t above_share = cap & CAP_OBSERVE && in_use > (int32_t)cap_share(cap)
+    int32_t above_share = ((cap & CAP_OBSERVE) && in_use > (int32_t)cap_share(cap))
                               ? in_use - (int32_t)cap_share(cap)
                               : 0;
     in_use -= above_share;
@@ -199,7 +209,8 @@ int32_t control_estimate_demand(struct control *control, uint32_t index, int32_t
     uint32_t generation = atomic_load_explicit(&counter->generation, memory_order_relaxed);
     count_waiting_threads(control, now);
 
-    /* Forget what is known about a former counter in this entry. */
+    /* Forget the refusals and the waiting of a former counter in this entry. The other fields of
+     * the sample stay until they are next updated. */
     if (sample->generation != generation) {
         sample->generation = generation;
         sample->refusals = sample->last_refusal = sample->recent_refusals = 0;

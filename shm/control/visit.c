@@ -253,8 +253,19 @@ static void list_busy_counters(struct control *control) {
     control->used = control->busy;
     control->busy = list;
     control->busy_count = control->used_count;
-    control->used_count = control->busy_at = 0;
+    control->busy_at = 0;
+    control->used_count = 0;
     control->busy_rates = (struct busy_rates){.listing = true, .shift = control->busy_rates.shift};
+}
+
+/* After a complete search, double the threshold if too many rate limits have reached it, and halve
+ * it if the list has room for all that would qualify then. */
+static void adapt_threshold(struct busy_rates *rates) {
+    if (rates->above > CONTROL_BUSY_RATES) {
+        rates->shift++;
+    } else if (rates->half <= CONTROL_BUSY_RATES && rates->shift > 0) {
+        rates->shift--;
+    }
 }
 
 /* Add the next CONTROL_SLICE rate limits that are in use to the list of busy counters.
@@ -262,7 +273,12 @@ static void list_busy_counters(struct control *control) {
  * The list takes at most CONTROL_BUSY_RATES of them, and should have the most used ones, so that
  * the sums of the cluster are there for the quotas that are nearly full. So only a usage of at
  * least 2^shift qualifies, and that threshold adapts from one search to the next. Throttled rate
- * limits are always listed, because the members divide a throttle by usage. */
+ * limits are always listed, because the members divide a throttle by usage.
+ *
+ * A search can take several calls, and keeps three counts in control->busy_rates:
+ *   half   rate limits that reach half of the threshold
+ *   used   those that are in use, and not contended
+ *   above  those that reach the threshold, and are neither contended nor throttled */
 static void list_rate_limits_in_use(struct control *control) {
     const struct segment *segment = &control->handle->segment;
     struct busy_rates *rates = &control->busy_rates;
@@ -274,12 +290,12 @@ static void list_rate_limits_in_use(struct control *control) {
          i++) {
         const uint32_t in_use = (uint32_t)counter_in_use(segment, &segment->counters[i]);
 
-        /* Count those that reach half of the threshold, and those that are in use at all. */
         rates->half += (2 * in_use >> rates->shift) > 0;
         rates->used += in_use > 0 && !READ(segment->counters[i].contended);
 
         /* Skip contended counters, which list_busy_counters() has added. rates->above goes on
-         * counting when the list is full, which shows that the threshold is too low. */
+         * counting when the list is full, which shows that the threshold is too low. Its
+         * increment must stay the last term, so that it counts only what the threshold decides. */
         const bool is_throttled = in_use > 0 && READ(segment->counters[i].throttle) != 0;
         if (!READ(segment->counters[i].contended) && control->busy_count < segment->counter_max &&
             (is_throttled ||
@@ -293,12 +309,8 @@ static void list_rate_limits_in_use(struct control *control) {
     rates->listing = i != COUNTER_BITMAP_END;
     control->rates_used = rates->listing ? control->rates_used : rates->used;
 
-    /* After a complete search, double the threshold if too many have reached it, and halve it if
-     * the list has room for all that would qualify then. */
-    if (!rates->listing && rates->above > CONTROL_BUSY_RATES) {
-        rates->shift++;
-    } else if (!rates->listing && rates->half <= CONTROL_BUSY_RATES && rates->shift > 0) {
-        rates->shift--;
+    if (!rates->listing) {
+        adapt_threshold(rates);
     }
 }
 
@@ -323,7 +335,7 @@ bool control_each_busy_counter(struct control *control, control_visitor visit, v
 
     const uint32_t unvisited = control->busy_count - control->busy_at;
     const uint32_t count = MIN(unvisited, VISITS_PER_CALL);
-    control->busy_at += count;
+    control->busy_at += count; /* so the slice to visit ends at busy_at */
     visit_counter_list(control, control->busy + control->busy_at - count, count,
                        /* filter = */ NULL, visit, arg);
     return count < unvisited;

@@ -47,7 +47,10 @@ struct node_limit {
     bool observed;    /* the limit refuses nothing */
 };
 
-/** The limits of a counter according to all rule sets and its throttle: the inputs of its cap. */
+/** The limits of a counter according to all rule sets and its throttle: the inputs of its cap.
+ * `line`, `until`, `waits`, ceiling_limit, `scope` and `reply` do not enter the cap, but describe
+ * the limit for monitoring. caps_get_setup_from_match() in caps.c lists which source has
+ * precedence. */
 struct counter_setup {
     struct node_limit now;
     int32_t unraised;       /* the committed limit, but that of the file if an override raises it */
@@ -89,7 +92,7 @@ int caps_get_setup_from_match(const struct segment *segment, const struct rulese
                               uint64_t rules_generation, struct counter_setup *setup);
 
 /** Return the limit to show in monitoring. A throttle, and an override or a file that lowers the
- * limit, take effect before any commit. */
+ * limit, take effect before any commit. The cast makes SLOTSHARE_UNLIMITED the highest number. */
 static inline int32_t caps_effective_limit(const struct counter_setup *setup) {
     const int32_t limit = setup->lowered != 0 ? (int32_t)setup->lowered - 1 : setup->now.limit;
     const int32_t next = setup->waits ? setup->next.limit : limit;
@@ -100,7 +103,7 @@ static inline int32_t caps_effective_limit(const struct counter_setup *setup) {
 
 /** Collect the setup of a counter by its name. A counter that no rule set has any more is
  * unlimited, and only drains.
- * @return false: no rule set has it */
+ * @return false: no rule set has it, or a rule set is damaged */
 bool caps_get_counter_setup(const struct segment *segment, const char *name,
                             struct counter_setup *setup);
 /** As caps_get_counter_setup(), and also return the counter's rule in the active set. */
