@@ -247,7 +247,7 @@ static int map_existing_segment(struct segment *segment, const struct config_sou
  *   1. that of an old segment of another version, because limits change only by a reload
  *   2. the file `config`, if the caller has named one
  *   3. that of an old segment from before the last boot, without its overrides and drains
- * @param old  the segment that will be replaced; NULL if `state` is MISSING */
+ * @param old  the segment that will be replaced; not used if `state` is MISSING */
 static int find_config_for_new_segment(const struct segment *segment, const struct segment *old,
                                        enum segment_state state, const char *config,
                                        struct conf **out, const struct error_text *error) {

@@ -5,8 +5,9 @@
  *
  * A program's file never replaces limits that are in force. But the bridge starts before all
  * programs, even if its file has none. It then marks the segment as unclaimed, and the first
- * program loads its own file. Any program with another file leaves a link to that, for `slotshare
- * status`. Both marks are symbolic links beside the segment, and each reload removes them.
+ * program loads its own file. The first program with another file leaves a link to that, for
+ * `slotshare status`. Both marks are symbolic links beside the segment, and each reload removes
+ * them.
  */
 #include "shm/segment/segment.h"
 

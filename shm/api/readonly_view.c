@@ -5,7 +5,8 @@
  * Workers update the segment lazily: they recompute a counter's *cap* (its share and reserve on
  * this host, packed into a word) and remove expired overrides only when they need to. A reader
  * may have no right to write, so it does the same computations on private copies, and stores
- * nothing.
+ * nothing. Only readonly_open() with a writable handle can change the segment, by removing expired
+ * overrides.
  *
  * Other processes change the segment meanwhile. Each value is therefore read on its own, and two
  * of them need not fit together.

@@ -5,7 +5,8 @@
  * and reads its limits so that the new one can keep them.
  *
  * Only the owner records and the rule sets are valid in such a segment, and even those can be
- * missing: then owner_max is 0, or rules[0] is NULL.
+ * missing: then owner_max is 0, or rules[0] is NULL. The table sizes in its header are used only
+ * if they are plausible.
  */
 #include "shm/segment/incompatible.h"
 

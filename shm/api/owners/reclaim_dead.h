@@ -13,7 +13,7 @@
 
 /** The state and the result of one search for dead processes. */
 struct reaping_pass {
-    int fd;             /* the descriptor for claims; -1: this process cannot claim now */
+    int fd;             /* for probing the locks of owners; -1: this process cannot now */
     uint32_t released;  /* released slots */
     bool others;        /* others are reclaiming records just now */
     bool is_unfinished; /* it has not visited all records */

@@ -26,7 +26,8 @@ enum { PREPAID_MS = 1000 };
 enum { NO_MESSAGE_TO_PREPAY = 0, NO_WAIT = 0 };
 
 /* Check, without counting, the limits of the first message that the acquire will not look at.
- * These are its quotas, or all of its rate limits if the number of its recipients is unknown. */
+ * These are its quotas, or all of its rate limits if the number of its recipients is unknown. If
+ * one of these is full then, set the recipients to 1, so that the acquire counts the message. */
 static int check_first_message(slotshare_smtp *smtp, uint64_t *retry_ms) {
     const unsigned check = SLOTSHARE_COUNT_MESSAGE | COUNT_ONLY_CHECK;
     if (smtp->mail.recipients == 0) {

@@ -11,6 +11,8 @@
  * @param retry_ms  gets the time until another try, if that could succeed */
 typedef int smtp_try(slotshare_smtp *smtp, uint64_t *retry_ms);
 
+/** Call try_once until it succeeds, or no further try could succeed within wait_ms. A client with a
+ * timer gets SLOTSHARE_AGAIN instead of a pause, and its next call keeps the first deadline. */
 int smtp_step_run(slotshare_smtp *smtp, smtp_try *try_once, unsigned wait_ms);
 
 /** Return how long the running step may still wait. */

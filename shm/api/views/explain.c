@@ -131,7 +131,11 @@ static uint64_t delay_behind_large_message_ms(const struct segment *segment, uin
     return MIN(both_ms, claimant_ms + RATE_CLAIM_MS);
 }
 
-/* Describe a limit, its counter, and whether it has a free slot. */
+/* Describe a limit, its counter, and whether it has a free slot.
+ *
+ * out->retry_ms is 0 if the caller need not wait for a time, and UINT64_MAX if no time is known.
+ * It comes from the window of a rate limit (step 3). Closed hours replace that value, and a message
+ * that is larger than the share can replace both (step 4). */
 static int explain_limit(struct question *question, const struct ruleset_match *match,
                          struct slotshare_limit *out, struct decision_facts *facts) {
     const struct readonly_view *view = &question->view;
@@ -160,7 +164,7 @@ static int explain_limit(struct question *question, const struct ruleset_match *
 
     /* 2. What refuses apart from the count: full tables, a message that is too large, and hours. */
     result = counter_find(segment, match->counter, match->length, &index, &generation);
-    uint64_t cap = caps_compute_base_cap(&setup);
+    uint64_t cap = caps_compute_base_cap(&setup); /* of a new counter; step 3 may replace it */
     facts->full_table = find_full_table(segment, result == SLOTSHARE_OK);
     if (result != SLOTSHARE_OK && counter_is_of_sender(match->counter) &&
         capacity_room_for_senders(segment) == 0) {

@@ -78,7 +78,7 @@ static struct waiters *count_waiters_per_counter(const struct segment *segment, 
 
 /* ---- statistics ------------------------------------------------------------------------------ */
 
-/* Copy at most `size` bytes, because a reload can overwrite the text meanwhile. */
+/* Copy at most size - 1 bytes and add a NUL, because a reload can overwrite the text meanwhile. */
 static void copy_text(char *to, size_t size, const char *from) {
     *stpncpy(to, from, size - 1) = '\0';
 }
