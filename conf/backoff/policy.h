@@ -48,8 +48,8 @@ struct back_off_report {
     const char *reply; /**< the receiver's reply; can contain any bytes */
 };
 
-/** Copy the beginning of a reply, leaving out bytes that have a special meaning in a log, a
- * terminal or an INI file.
+/** Copy the beginning of a reply, with a blank for each byte that has a special meaning in a log,
+ * a terminal or an INI file.
  * @param out CONF_REPLY_MAX + 1 bytes; never empty afterwards */
 void back_off_sanitize_reply(char *out, const char *reply);
 
@@ -112,6 +112,8 @@ enum back_off_state back_off_state_of(const struct conf_override *throttle);
  * or a measurement other than the first, which starts from the configured limit. */
 static inline bool back_off_is_provisional(const struct conf_override *throttle) {
     const enum back_off_state state = back_off_state_of(throttle);
+
+    /* Each measurement sets `before` to the limit that it has lowered. */
     const bool is_first = throttle->lowered.before == throttle->lowered.goal;
     return back_off_is_adaptive(throttle->lowered.by) &&
            ((state == BACK_OFF_MEASURING && !is_first) || state == BACK_OFF_PROBING);
@@ -143,6 +145,7 @@ bool back_off_lower_limit(struct conf_override *throttle, const struct back_off_
  * @return whether it has changed */
 bool back_off_note_open_connections(struct conf_override *throttle, uint32_t open, uint64_t now);
 
-/** When the time of a step is up, raise the throttle to the next step, which begins at that time.
- * @return false: there is none, so the throttle ends; it is unchanged. */
+/** When the time of a step is up, raise a penalty to the next step, which begins at that time.
+ * @return false: it is no penalty, or has no further step. The throttle then ends; it is unchanged
+ */
 bool back_off_recover_step(struct conf_override *throttle);
