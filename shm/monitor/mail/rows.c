@@ -3,19 +3,30 @@
  * Add up a holder's mail in the rows of its report, and judge whether mail is stuck (rows.h).
  *
  * A *class* is mail with the same limits, and each of those limits is a *bound* (limits.h). A *row*
- * has the mail under one limit, so a class adds to several rows. To show each message only once,
- * two of its bounds are singled out:
+ * has the mail under one limit, so a class adds to several rows. There are three kinds of bounds:
  *
- * - the tightest bound *of the receiver*, which is any that does not count by sender;
+ *     kind                                      bound_is_by_sender()  counter_is_of_sender()
+ *     of the receiver: the sender is ignored    no                    no
+ *     lists senders, who share its counter      yes                   no
+ *     has a counter for each sender             yes                   yes
+ *
+ * The last two are bounds *of the sender*. Each of the first two has its own row. Bounds of the
+ * last kind share the row MAIL_ROW_OF_SENDERS, and mail_rows_add_sender() adds rows for single
+ * senders.
+ *
+ * To show each message only once, two bounds of a class are singled out:
+ *
+ * - the tightest bound of the receiver;
  * - the *holding* bound, for which its mail waits. That is the sender's tightest bound if it is
  *   full, and otherwise the receiver's.
  *
  * The rows of these two get a better rank (enum mail_rank). The other rows count the mail as
- * `repeated`, and are *minor*. All senders share one row, and a full sender also gets its own.
+ * `repeated`, and are *minor*.
  */
 #include "shm/monitor/mail/rows.h"
 
 #include <search.h>
+#include <stddef.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -33,10 +44,13 @@ enum {
 };
 
 struct mail_rows {
-    void *by_name; /* a tree of tsearch(), which owns the rows */
-    struct mail_row **row;
+    void *by_name;         /* a tree of tsearch(), which owns the rows */
+    struct mail_row **row; /* the same rows as a list, from which the report is made */
     size_t count, capacity;
 };
+
+_Static_assert(offsetof(struct mail_row, name) == 0,
+               "the tree compares a row as if it were a name");
 
 /* ---- whether mail is held, or stuck ---- */
 
@@ -135,7 +149,8 @@ static const char *counter_of(const struct mail_class_view *class, const struct 
     return class->why.counter[bound->index].counter;
 }
 
-/* @return false: the row has no room for another rate */
+/* Add a rate limit to a row, or update it if the row has it already.
+ * @return false: the row has no room for another rate, or no memory */
 static bool add_rate_limit_to_row(struct mail_row *row, const struct mail_class_view *class,
                                   const struct bound *bound) {
     const char *counter = counter_of(class, bound);
@@ -168,39 +183,62 @@ static bool add_rate_limit_to_row(struct mail_row *row, const struct mail_class_
     return true;
 }
 
-/* Add what one limit of a class means for a row of that class: when it opens, its rate, or that
- * no time can be estimated. Return true if the limit closes the row. A stopped sender does not
- * close the row of a receiver. */
-static bool add_limit_state_to_row(struct mail_row *row, const struct mail_class_view *class,
-                                   const struct bound *bound) {
-    const struct slotshare_limit *limit = &class->why.counter[bound->index];
-    char name[SLOTSHARE_COUNTER_MAX + 1];
-    mail_row_name(limit->counter, name);
+/* Return whether a limit is closed, and so closes a row of its class. A closed limit of the sender
+ * closes only its own row, and not that of a receiver. */
+static bool closes_row(const struct mail_row *row, const struct bound *bound,
+                       const char *row_of_limit) {
+    const bool is_limit_of_row = strcmp(row->name, row_of_limit) == 0;
+    return bound->is_closed && (is_limit_of_row || !bound_is_by_sender(bound));
+}
 
-    const bool is_limit_of_row = strcmp(row->name, name) == 0;
-    if (bound->is_closed && (is_limit_of_row || !bound_is_by_sender(bound))) {
-        const int64_t until = limits_read_details(class->handle, limit, class->binding).until;
-        row->opens_at = MAX(row->opens_at, until);
-        return true;
-    }
+/* A row opens when the last of its closed limits does. */
+static void add_opening_time_to_row(struct mail_row *row, const struct mail_class_view *class,
+                                    const struct slotshare_limit *limit) {
+    const int64_t until = limits_read_details(class->handle, limit, class->binding).until;
+    row->opens_at = MAX(row->opens_at, until);
+}
 
+/* For a limit that does not close the row, add what is needed to estimate when the row's mail will
+ * be gone: the limit's rate. If the limit defeats that estimate, mark the row as open-ended. */
+static void add_to_estimate_of_row(struct mail_row *row, const struct mail_class_view *class,
+                                   const struct slotshare_limit *limit, const struct bound *bound) {
     const bool is_long_connection_rate =
         bound->unit == SLOTSHARE_UNIT_CONNECTIONS && bound->window_ms > MINUTE_MS;
     bool is_open_ended = bound->is_closed || is_long_connection_rate;
 
-    /* Only a full sender has a row, which says how much of the mail is its own. */
-    const bool is_of_sender = counter_is_of_sender(limit->counter);
-    if (!is_open_ended && bound_counts_messages(bound) && (!is_of_sender || is_full(bound))) {
+    /* The rate of a single sender is added only if it is full. Only then does that sender have a
+     * row which says how much of the queued mail is its own. */
+    const bool is_of_one_sender = counter_is_of_sender(limit->counter);
+    if (!is_open_ended && bound_counts_messages(bound) && (!is_of_one_sender || is_full(bound))) {
         const bool is_added = add_rate_limit_to_row(row, class, bound);
-        is_open_ended = !is_added && is_of_sender;
+
+        /* Without the rate of a full sender, the estimate would ignore a limit that holds mail. */
+        is_open_ended = !is_added && is_of_one_sender;
     }
     row->is_open_ended |= is_open_ended;
+}
+
+/* Add one limit of a class to a row of that class.
+ * @return closes_row(), because the caller must then count the mail as closed */
+static bool add_limit_state_to_row(struct mail_row *row, const struct mail_class_view *class,
+                                   const struct bound *bound) {
+    const struct slotshare_limit *limit = &class->why.counter[bound->index];
+    char row_of_limit[SLOTSHARE_COUNTER_MAX + 1];
+    mail_row_name(limit->counter, row_of_limit);
+
+    if (closes_row(row, bound, row_of_limit)) {
+        add_opening_time_to_row(row, class, limit);
+        return true;
+    }
+
+    add_to_estimate_of_row(row, class, limit, bound);
     return false;
 }
 
 /* ---- the row of a class ---- */
 
-/* @return NULL: no memory */
+/* Return the row of a counter; NULL: no memory. If there is memory for the row but not for its
+ * place in the list, the row is returned and later freed as usual, but the report lacks it. */
 static struct mail_row *find_or_add_row(struct mail_rows **rows, const char *counter) {
     char name[SLOTSHARE_COUNTER_MAX + 1];
     mail_row_name(counter, name);
@@ -267,7 +305,7 @@ static int64_t looseness(const struct bound *bound) {
     return state * INT32_MAX + limit; /* the limit only breaks ties within a state */
 }
 
-/* Return the tightest of the limits that count by sender, or of those that do not; NULL: there
+/* Return the tightest of the sender's limits, or of the receiver's; NULL: there
  * is none. */
 static const struct bound *find_tightest(const struct limits_view *limits, bool by_sender) {
     const struct bound *tightest = NULL;
@@ -356,7 +394,8 @@ static void add_mail_held_elsewhere(struct mail_row *row, const struct mail_clas
     struct mail_figures mail = class->mail;
 
     if (bound_is_by_sender(holding)) {
-        /* The guessed part can be of other senders, so it stays. */
+        /* The guessed part can be of other senders. If each sender has its own counter, the full
+         * one does not hold that part, so it stays. A shared counter holds all of the class. */
         mail.queued = counter_is_of_sender(counter_of(class, holding)) ? mail.guessed : 0;
         mail.recipients = mail.queued;
     }
@@ -377,6 +416,18 @@ static void add_mail_held_elsewhere(struct mail_row *row, const struct mail_clas
     }
 }
 
+/* Add a class to the row of one of its bounds. The row that all senders share is treated as if it
+ * held the mail. */
+static void add_class_to_row(struct mail_row *row, const struct mail_class_view *class,
+                             const struct mail_row *holding_row,
+                             const struct mail_row *receiver_row, bool is_row_of_senders) {
+    if (row == holding_row || is_row_of_senders) {
+        add_held_mail(row, class);
+    } else {
+        add_mail_held_elsewhere(row, class, /* is_of_receiver = */ row == receiver_row);
+    }
+}
+
 void mail_rows_add_mail_class(struct mail_rows **rows, const struct mail_class_view *class) {
     const struct limits_view *limits = &class->limits;
     const struct mail_row *holding_row = row_for_bound(rows, class, find_holding(limits));
@@ -386,29 +437,27 @@ void mail_rows_add_mail_class(struct mail_rows **rows, const struct mail_class_v
 
     for (unsigned i = 0; i < limits->count; i++) {
         const struct bound *bound = &limits->bound[i];
-        const bool is_of_senders = counter_is_of_sender(counter_of(class, bound));
+        const bool is_row_of_senders = counter_is_of_sender(counter_of(class, bound));
         bound_row[i] = row_for_bound(rows, class, bound);
         if (bound_row[i] == NULL) {
             continue;
         }
-        if (bound->unit == SLOTSHARE_UNIT_OPEN_CONNECTIONS && !is_of_senders) {
+        if (bound->unit == SLOTSHARE_UNIT_OPEN_CONNECTIONS && !is_row_of_senders) {
             set_connection_usage_in_row(bound_row[i], bound);
         }
 
         /* Several limits can have the same row, to which the class adds only once. */
-        unsigned first = 0;
-        while (bound_row[first] != bound_row[i]) {
-            first++;
+        unsigned first_with_row = 0;
+        while (bound_row[first_with_row] != bound_row[i]) {
+            first_with_row++;
         }
-        if (first < i) {
+        if (first_with_row < i) {
             continue;
         }
 
-        if (bound_row[i] == holding_row || is_of_senders) {
-            add_held_mail(bound_row[i], class);
-        } else {
-            add_mail_held_elsewhere(bound_row[i], class, bound_row[i] == receiver_row);
-        }
+        add_class_to_row(bound_row[i], class, holding_row, receiver_row, is_row_of_senders);
+
+        /* The row of a sender's limit ranks at least as one that sends. */
         if (bound_is_by_sender(bound)) {
             promote_row(bound_row[i], /* holds_mail = */ false);
         }
@@ -425,6 +474,8 @@ void mail_rows_add_sender(struct mail_rows **rows, const struct mail_class_view 
         mail.recipients = 0;
         mail.queued = 0;
     }
+
+    /* Senders who share a counter get no rows of their own. */
     if (bound == NULL || !counter_is_of_sender(counter_of(class, bound))) {
         return;
     }
@@ -442,6 +493,8 @@ void mail_rows_add_sender(struct mail_rows **rows, const struct mail_class_view 
     if (add_limit_state_to_row(row, class, bound)) {
         row->mail.closed += mail.queued;
     } else if (bound_counts_messages(bound)) {
+        /* The sender is not full if it has this row only for its retried mail, and then its rate is
+         * still missing. For a full sender, this call changes nothing. */
         (void)add_rate_limit_to_row(row, class, bound);
     }
 }
