@@ -143,9 +143,36 @@ static void find_retry_time(struct reading *reading, const char *counter, struct
     }
 }
 
-/* Decide whether a counter delays mail, update the times in `totals`, and set `held_since` and
- * `retry_ms` of its row. `was_deferred` says whether mail was deferred since the last reading.
- * The first reading cannot know that, and guesses. */
+/* Record that a process waits for the counter now, or that mail has just been deferred. A new
+ * delay dates from when the longest waiter began. */
+static void begin_or_continue_delay(struct counter_totals *totals,
+                                    const struct slotshare_counter_stat *stat, uint32_t now) {
+    if (totals->held_since == 0) {
+        const uint32_t waited_s = stat->waiting > 0 ? (uint32_t)(stat->longest_wait_ms / 1000) : 0;
+        totals->held_since = now - waited_s;
+    }
+    totals->held_last = now;
+}
+
+/* The counter delays no mail now. Remember the beginning of its last delay for GAP_S, in case that
+ * goes on. */
+static void forget_delay_after_gap(struct counter_totals *totals, uint32_t now) {
+    if (now - totals->held_last > GAP_S) {
+        totals->held_since = 0;
+    }
+}
+
+static void show_delay_in_row(struct reading *reading, const struct slotshare_counter_stat *stat,
+                              const struct counter_totals *totals, struct counter_row *row) {
+    row->held_since = totals->held_since;
+    if (row->held_since != 0 && stat->seconds != 0) {
+        find_retry_time(reading, stat->name, row);
+    }
+}
+
+/* Update the times in `totals`. If the counter delays mail, also set `held_since` and `retry_ms` of
+ * its row, which otherwise stay 0. `was_deferred` says whether mail was deferred since the last
+ * reading. The first reading cannot know that, and guesses. */
 static void track_waiting_mail(struct reading *reading, const struct slotshare_counter_stat *stat,
                                bool was_deferred, struct counter_totals *totals,
                                struct counter_row *row) {
@@ -164,22 +191,12 @@ static void track_waiting_mail(struct reading *reading, const struct slotshare_c
     }
 
     if (stat->waiting > 0 || deferred) {
-        if (totals->held_since == 0) {
-            const uint32_t waited_s =
-                stat->waiting > 0 ? (uint32_t)(stat->longest_wait_ms / 1000) : 0;
-            totals->held_since = now - waited_s;
-        }
-        totals->held_last = now;
-    } else if (!deferred_mail_still_waits(reading->out, stat, now - totals->deferred_last)) {
-        if (now - totals->held_last > GAP_S) {
-            totals->held_since = 0;
-        }
-        return;
-    }
-
-    row->held_since = totals->held_since;
-    if (row->held_since != 0 && stat->seconds != 0) {
-        find_retry_time(reading, stat->name, row);
+        begin_or_continue_delay(totals, stat, now);
+        show_delay_in_row(reading, stat, totals, row);
+    } else if (deferred_mail_still_waits(reading->out, stat, now - totals->deferred_last)) {
+        show_delay_in_row(reading, stat, totals, row);
+    } else {
+        forget_delay_after_gap(totals, now);
     }
 }
 
@@ -247,17 +264,29 @@ static void keep_most_used_counters(struct snapshot *out, size_t max_counters) {
     }
 }
 
-/* Compare a counter with the last reading, and add a row for it if the caller has chosen it. */
+/* Compare a counter with the last reading, and add a row for it if the caller has chosen it.
+ * With choice->anonymous, no counter of a sender gets a row. For all others, the first line that
+ * applies decides:
+ *
+ *     the choice has   the counter gets a row if
+ *     counter          it has that name
+ *     idle             it exists
+ *     problem          it delays mail, is overridden, or snapshot_shows_unreported_flood()
+ *     none of these    it is active
+ *
+ * A counter that fails one of the last two tests is counted in out->idle.
+ */
 static int visit_counter(const struct slotshare_counter_stat *stat,
                          const struct slotshare_detail *detail, void *arg) {
     struct reading *reading = arg;
     struct snapshot *out = reading->out;
-    struct counter_row compared = {0}; /* the fields that depend on the last reading */
+    struct counter_row draft = {0}; /* the fields that are set before the choice is made */
     const struct snapshot_choice *choice = reading->choice;
 
-    /* A counter is idle unless its slots were requested since the last reading, or are used or
-     * awaited now. */
-    bool is_of_interest = compare_with_last_reading(reading, stat, &compared) || stat->in_use > 0 ||
+    /* A counter is active if its slots were requested since the last reading, or are used or
+     * awaited now. The comparison must come first: it also stores the totals for the next reading.
+     */
+    bool is_of_interest = compare_with_last_reading(reading, stat, &draft) || stat->in_use > 0 ||
                           stat->waiting > 0 || stat->cluster_in_use > 0;
 
     /* These steps need every counter, also those that get no row. */
@@ -273,11 +302,13 @@ static int visit_counter(const struct slotshare_counter_stat *stat,
     if (choice->anonymous && counter_is_of_sender(stat->name)) {
         return VISIT_NEXT;
     }
-    compared.overridden =
+
+    /* If the caller asks for problems, a problem takes the place of being active. */
+    draft.overridden =
         detail->cause == SLOTSHARE_CAUSE_REPLY || detail->cause == SLOTSHARE_CAUSE_OVERRIDE;
     if (choice->problem) {
-        is_of_interest = compared.held_since != 0 || compared.overridden ||
-                         snapshot_shows_unreported_flood(out, stat);
+        is_of_interest =
+            draft.held_since != 0 || draft.overridden || snapshot_shows_unreported_flood(out, stat);
     }
 
     /* If one counter is chosen, skip all others. Otherwise skip the idle ones, and count them. */
@@ -297,7 +328,8 @@ static int visit_counter(const struct slotshare_counter_stat *stat,
     if (row == NULL) {
         return VISIT_STOP;
     }
-    *row = compared;
+
+    *row = draft;
     row->index = stat->index;
     row->stat = *stat;
 
@@ -463,7 +495,7 @@ static void filter_and_count_slots(struct snapshot *out, bool keeps_all) {
         if (owner != NULL) {
             owner->records++;
             if (counter != NULL) {
-                owner->concerned = true;
+                owner->holds_shown_counter = true;
             }
             owner->oldest_ms = MAX((int64_t)stat->age_ms, owner->oldest_ms);
         }
@@ -476,7 +508,7 @@ static void filter_and_count_slots(struct snapshot *out, bool keeps_all) {
 
 static bool holds_or_wants_shown_counter(const struct snapshot *snapshot,
                                          const struct owner_row *row) {
-    if (row->concerned) {
+    if (row->holds_shown_counter) {
         return true;
     }
     return row->waiting > 0 && find_counter(snapshot, row->stat.waiting_on) != NULL;
@@ -605,6 +637,16 @@ static void clear_rows(struct snapshot *out) {
     out->unserved_quota[0] = '\0';
 }
 
+/* A reading takes these steps:
+ *
+ * 1. Open the segment. If that fails, the rows of the last reading stay.
+ * 2. Measure the time since the last reading, and clear its rows.
+ * 3. Read the holders' reports. Step 4 consults them to decide whether a counter delays mail.
+ * 4. Copy the slots, owners, counters and members into rows. A visit that fails only marks the
+ *    snapshot as damaged, and a lack of memory is reported at the very end.
+ * 5. Read the state of the host as a whole.
+ * 6. Relate the rows to each other, or keep only the most used counters. Add the table of mail.
+ */
 int snapshot_read(struct segment_reader *reader, const struct snapshot_choice *choice,
                   struct snapshot *out) {
     struct reading reading = {.reader = reader, .choice = choice, .out = out};
@@ -643,7 +685,7 @@ int snapshot_read(struct segment_reader *reader, const struct snapshot_choice *c
     }
 
     /* Read slots and owners first, so that the counters of these slots are found, too. */
-    const bool is_whole = choice->max_counters == 0;
+    const bool is_whole = choice->max_counters == 0; /* a partial reading has neither */
     int slots_result =
         is_whole ? slotshare_stat_slots(reader->handle, visit_slot, &reading) : SLOTSHARE_OK;
     int owners_result =
@@ -667,7 +709,7 @@ int snapshot_read(struct segment_reader *reader, const struct snapshot_choice *c
     out->damaged = slots_result != SLOTSHARE_OK || owners_result != SLOTSHARE_OK ||
                    counters_result != SLOTSHARE_OK || members_result != SLOTSHARE_OK;
 
-    /* Relate the rows to each other. */
+    /* If one counter is chosen, keep only the slots and processes that have to do with it. */
     if (is_whole) {
         merge_threads_into_processes(out);
         filter_and_count_slots(out, /* keeps_all = */ choice->counter == NULL);
