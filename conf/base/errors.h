@@ -24,7 +24,7 @@ struct errors {
     bool no_memory; /**< out of memory, which is always an error */
 };
 
-/** Add an error. line 0: about the file as a whole. Copies both texts. */
+/** Add an error, in the order of the lines. line 0: about the file as a whole. */
 __attribute__((format(printf, 3, 4))) void errors_add(struct errors *errors, uint32_t line,
                                                       const char *format, ...);
 

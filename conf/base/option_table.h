@@ -48,7 +48,7 @@ void option_set_number(struct parse *parse);
 /** Parse a value that must be one of option.word, and store its index as uint8_t or bool. */
 void option_set_keyword(struct parse *parse);
 
-/** Read the next name of a list. @return false: there is none */
+/** Read the next name of a list, and truncate it to fit `out`. @return false: there is none */
 bool option_next_list_item(const char **cursor, char *out, size_t size);
 
 /** Return the options of the sections that conf_changes_serialize() writes. */

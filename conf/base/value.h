@@ -10,7 +10,8 @@
 #include "conf/conf.h"
 
 /** Parse a whole decimal number, with an optional '-'.
- * @return false: not a number, or out of range */
+ * @return false: not a number, or out of range. Do not use *out after any parser here has failed,
+ *         because some have written to it by then */
 bool value_parse_number(const char *text, int64_t min, int64_t max, int64_t *out);
 
 /** Parse a number without a sign, and go to the text after it. @return as above */

@@ -21,7 +21,8 @@
 bool conf_would_lose_all_limits(const struct conf *current, const struct conf *next);
 
 /** Return whether the file is empty, which may mean that it is just being saved.
- * @param conf loaded from this file. It can still have limits, from its drop-in directory */
+ * @param conf loaded from this file. If it has limits or a cluster all the same, such as from its
+ *             drop-in directory, the file does not count as empty */
 bool conf_is_empty(const struct conf *conf, const char *path);
 
 /** The error message for a file for which conf_lost_cluster_section() is true. */

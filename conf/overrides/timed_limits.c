@@ -34,6 +34,7 @@ static int32_t warm_up_limit(const struct conf *conf, const struct conf_warm_up 
                              uint32_t day) {
     const uint32_t days_passed = day > warm_up->day ? day - warm_up->day : 0;
 
+    /* `first` is the limit of the first day, or, with a list, its index in conf->schedule. */
     uint32_t last_listed_day = 0;
     uint64_t limit = warm_up->first;
     if (warm_up->days > 0) {

@@ -14,6 +14,6 @@
  * Write the list without what the operator has written.
  * @param own      the configuration without the drop-in file
  * @param omitted  gets a line for each entry that is left out, with the reason
- * @return false: out of memory
+ * @return false: out of memory, or an entry of the built-in list cannot be parsed
  */
 bool providers_write_list(const struct conf *own, FILE *out, FILE *omitted);
