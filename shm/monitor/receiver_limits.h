@@ -2,10 +2,14 @@
 #pragma once
 /**
  * Look up the limits of a receiver for the status page, even if this node has no counter for it
- * yet. Each function returns a new array, or NULL without memory: [{"counter", "names": {"limit",
- * "binding", "sender", "domain", "host"}, "section", "option", "source", "limit", "reserve",
- * "seconds", "in_use", "observed"}, ...]. "names" has only those of the counter, and "in_use" is of
- * all nodes. Thread-safe.
+ * yet. Thread-safe. The functions *_json() return a new array, or NULL without memory. It has an
+ * object for each limit, with these keys:
+ *
+ * - counter, section, option, source, limit, reserve, seconds, observed, in_use (of all nodes);
+ * - names: those of limit, binding, sender, address, domain and host that the counter has;
+ * - section_names: likewise, those of its section;
+ * - of (the section and option as a title), unit, per_node, file, line;
+ * - cause, cause_text, until, reply: why the limit differs from that in the file.
  */
 #include <jansson.h>
 
@@ -15,8 +19,9 @@
 
 /**
  * List a counter, and the other limits of a connection with its names; none if the name is invalid.
- * @param name  of a counter. Another name is taken for a host and for a domain, and its
- *              narrowest counter is the first
+ * @param name  of a counter. Another name is taken for a host and for a domain. The list then
+ *              begins with the first limit whose counter names a domain or a host, or else with
+ *              the one that decides
  */
 json_t *receiver_limits_json(slotshare *handle, const char *name);
 

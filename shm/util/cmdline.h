@@ -55,7 +55,7 @@ struct option_row {
 struct command {
     const char *program;  /**< name in messages, e.g. "slotshare run" */
     const char *synopsis; /**< arguments after the name; one form per line */
-    const char *summary;  /**< a short sentence */
+    const char *summary;  /**< a short sentence, which must begin with a lower-case letter */
     const char *examples; /**< lines to type, with which --help begins; NULL: none */
     const char *details;  /**< paragraphs for --help, each line as it is printed; NULL: none */
     const struct option_row *options; /**< ends with OPTION_ROW_HELP */

@@ -10,7 +10,7 @@ const char *field_text(const json_t *object, const char *key);
 int64_t field_number(const json_t *object, const char *key);
 bool field_is_true(const json_t *object, const char *key);
 
-/** Return whether a field of a JSON object equals this text. */
+/** Return whether a field of a JSON object equals this text. A missing field equals "". */
 bool field_equals(const json_t *object, const char *key, const char *text);
 
 /** Return the first object of an array whose field "name" equals this text; NULL: none. */

@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * Run a task periodically on a thread of its own, until the process exits. The pauses keep it below
- * 1% of a CPU, but it runs at least every 10 s.
+ * Run a task periodically on a thread of its own, until the process exits. After each call it
+ * pauses for 100 times the CPU time of that call, up to 10 s, and at least for `pause_ms`. So a
+ * task that needs less than 100 ms stays below 1% of a CPU.
  */
 #include <stdbool.h>
 #include <stdint.h>

@@ -78,7 +78,8 @@ void text_shell_quote(FILE *out, const char *word);
 /** Replace each byte that is not part of a valid UTF-8 character by '?'. */
 void text_make_utf8(char *text);
 
-/** Copy a text with \xFC for each byte that is not UTF-8, so that different names stay different.
+/** Copy a text with \xFC for each byte that is not UTF-8, so that such bytes stay distinct. A
+ * backslash is not escaped, so the byte 0xFC and the text \xFC give the same result.
  * @param size  at least 1; TEXT_ESCAPED() of the length is enough for all of it */
 void text_escape(char *out, size_t size, const char *in);
 #define TEXT_ESCAPED(length) (4 * (length) + 5)

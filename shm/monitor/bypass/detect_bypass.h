@@ -55,7 +55,7 @@ struct bypass_detector;
 struct bypass_detector *bypass_detector_start(const char *name, const char *directory,
                                               const struct conf *conf);
 
-/** Ignore connections to these networks from now on, as configured, and adopt the configured
+/** From now on, ignore connections to the networks in conf->ignored, and adopt the configured
  * time after which a slot is idle. Does nothing if the detector or `conf` is NULL. */
 void bypass_detector_configure(struct bypass_detector *detector, const struct conf *conf);
 

@@ -9,9 +9,10 @@
 #include "conf/conf.h"
 
 /**
- * Convert an override to JSON: of (the section), scope, limit and until; user and reason, if they
- * are known. If a receiver's reply has set it, `lowered` has the node that got the reply, when
- * (at), its text, the limit before (from), and whether it recovers to that.
+ * Convert an override to JSON: of (the section), scope, limit and until; user, reason and counter,
+ * if they are known. If a receiver's reply has set it, `lowered` has the node that got the reply,
+ * when (at), its text (reply), the configured limit to which it recovers (from), and whether it is
+ * now rising by the clock (climbs).
  * @return NULL: out of memory
  */
 json_t *override_json(const struct conf_override *override);

@@ -24,7 +24,8 @@ const char *metrics_content_type(enum metrics_format format);
  * NULL: there is none. */
 enum metrics_format metrics_format_from_accept_header(const char *accept);
 
-/** Write all metrics. The caller can add its own. METRICS_OPEN ends with a line "# EOF". */
+/** Write all metrics. The caller can add its own. For METRICS_OPEN, the caller must then write
+ * the closing line "# EOF". */
 void metrics_write(FILE *out, enum metrics_format format, const struct snapshot *snapshot);
 
 /** Write the lines before the samples of a metric. name: as samples have it, after "slotshare_" */

@@ -23,5 +23,5 @@ bool tables_show(FILE *out, const struct snapshot *snapshot, unsigned views,
 /** Print the table of nodes, with the columns that fit a terminal. @return false: out of memory */
 bool tables_show_nodes(FILE *out, const struct snapshot *snapshot);
 
-/** Print one line for each problem. */
+/** Print each problem on a line, which is wrapped on a terminal. */
 void tables_print_problem_list(FILE *out, const struct problem_list *problems);

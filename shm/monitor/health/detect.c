@@ -1,12 +1,15 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * The health checks that need only a snapshot of this host's segment, such as for full limits, full
- * tables and connections without a slot. Each adds its findings to the list of problems (list.h).
+ * The health checks that start from a snapshot of this host's segment, such as for full limits,
+ * full tables and connections without a slot. Each adds its findings to the list of problems
+ * (list.h).
  *
  * The bridge calls problems_detect_in_segment() for its own node, and publishes the problems of the
  * whole cluster in its status file. Commands call problems_detect(), which starts from that file,
  * and checks the segment itself where the file is missing or not enough. So a problem can be added
  * twice; the list merges the two entries.
+ *
+ * Some checks also look beyond the snapshot, at the host's processes and files, or for systemd.
  *
  * In struct problem_facts, `.node = ""` marks a problem of the whole cluster, and no `.node` one of
  * this node. `cost` is what follows from the problem. `advice` is printed before `command`, so it

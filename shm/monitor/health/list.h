@@ -96,7 +96,8 @@ void problem_list_copy(struct problem_list *out, const struct problem_list *from
 
 /**
  * Add an entry in its place. If the list has it already, its texts stay, and it gets the worse
- * level and the earlier time. If there are too many, the last one makes room.
+ * level and the earlier time. But an entry about waiting mail replaces one about an override as a
+ * whole. If there are too many, the last one makes room.
  * @param format  of `what`. It is a label of a metric, so put numbers that change into `cost`
  */
 void problem_add(struct problem_list *out, const struct problem_facts *facts, const char *format,

@@ -56,7 +56,8 @@ static int count_lines(const char *path, const char *pattern) {
 }
 
 /* Return whether a process has this name, and an argument that matches. Both are patterns of
- * fnmatch(3). */
+ * fnmatch(3). Whatever its name, a process never matches if its first argument is one of Exim's
+ * options -b... that start no daemon. */
 static bool process_matches(pid_t pid, const char *name, const char *argument) {
     char cmdline[512] = "";
     char comm[32];

@@ -9,7 +9,8 @@
  *
  * In files and between bridges, a report is a JSON object, whose keys are in report.c. Readers
  * ignore unknown keys, and take absent or invalid values as 0. The numbers of a decoded report are
- * bounded, so that sums and products of two counts cannot overflow. Its texts can have any bytes.
+ * bounded, so that sums and products of two counts cannot overflow. That does not hold
+ * for products of outcomes, each of which can reach 2^36. The texts can have any bytes.
  */
 #include <jansson.h>
 
@@ -117,6 +118,8 @@ struct mail_report {
     struct mail_row row[MAIL_REPORT_ROWS];
 };
 
+/** Add counts, and keep the highest age and the shortest known idle time. `repeated` counts at most
+ * as much as `queued`. `guessed` belongs to a single class, and is not added. */
 void mail_figures_add(struct mail_figures *sum, const struct mail_figures *more);
 
 /** Return a row's place in reports and in the table. The highest comes first: stuck mail, then the
@@ -145,7 +148,8 @@ json_t *mail_report_encode(const struct mail_report *report);
 /** Decode an object that is not trusted. @return NULL: it is none of this format, or no memory */
 struct mail_report *mail_report_decode(const json_t *object);
 
-/** @return NULL: no memory */
+/** @return NULL: no memory. If only the memory for the rates of a row is lacking, the copy is
+ *          returned without those rates */
 struct mail_report *mail_report_copy(const struct mail_report *report);
 
 void mail_report_free(struct mail_report *report);

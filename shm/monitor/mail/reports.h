@@ -13,7 +13,7 @@ enum { MAIL_REPORTS_MAX = 16 };
 struct mail_reports {
     struct mail_report *report[MAIL_REPORTS_MAX];
     size_t count;
-    uint32_t digest; /**< changes with the reports */
+    uint32_t digest; /**< by which mail_reports_refresh() detects changes; 0 in a copy */
 };
 
 /** Replace the one report of this process, and free it. Not thread-safe.

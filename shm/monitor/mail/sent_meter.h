@@ -24,7 +24,8 @@ struct sent_meter {
 void sent_meter_record(struct sent_meter *meter, enum mail_outcome outcome, const char *reply,
                        int64_t now_ms);
 
-/** Count a message as sent, for a mail server that does not report what became of it. */
+/** Count a message as sent, for a mail server that does not report what became of it. Unlike
+ * sent_meter_record(), this changes neither the totals nor the meter of the whole process. */
 void sent_meter_count(struct sent_meter *meter, int64_t now_ms);
 
 /** Return the outcomes of a meter, with `minute` and `recent` as of this time. */

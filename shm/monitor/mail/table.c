@@ -4,9 +4,11 @@
  * for each limit. mail_table_merge() takes these steps:
  *
  * - Add up the rows of the same name from all hosts.
- * - Estimate the *drain time* of each row, after which its backlog will be gone: first from what
- *   its rate limits allow, and then from its *pace*, the speed at which its mail really leaves.
- * - Leave out *minor* rows, which only repeat the mail of others.
+ * - Estimate the *drain time* of each row, after which its backlog will be gone, from what its
+ *   rate limits allow.
+ * - Leave out *minor* rows, which only repeat the mail of others. This goes by the queued mail as
+ *   it was reported, which the next step can lower.
+ * - Finish the estimate with each row's *pace*, the speed at which its mail really leaves.
  * - Join the rows that differ only in their source address.
  * - Sort the rows, and write the first ones as JSON.
  */
