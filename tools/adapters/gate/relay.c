@@ -33,10 +33,11 @@ enum {
     SLOT_TURN_MS = 5000 /* a program that sends all the time keeps a wanted slot for so long */
 };
 
-/* What the program believes. Unless its session is live, it gets no data of the receiver. */
+/* What the program believes. Unless its session is live, it gets no data of the receiver.
+ * session_is_parked() relies on the order. */
 enum session {
     SESSION_LIVE,
-    SESSION_REFUSED, /* it has got a 421 */
+    SESSION_REFUSED, /* it has got a 421, or the gate ends while parking it */
     SESSION_PARKED,  /* it takes the connection for open, from its eviction until it is resumed */
     SESSION_REPLAYED /* the same, and a new connection has got its EHLO */
 };
@@ -73,6 +74,17 @@ static bool is_stopping;        /* the gate is about to end, and finishes its co
 /* True in SESSION_PARKED and SESSION_REPLAYED, from the eviction until the session has resumed. */
 static bool session_is_parked(const struct flow *flow) {
     return flow->relayed->session >= SESSION_PARKED;
+}
+
+/* True in FLOW_WAITING and FLOW_CONNECTING, the first two stages. */
+static bool is_waiting_or_connecting(const struct flow *flow) {
+    return flow->stage <= FLOW_CONNECTING;
+}
+
+/* Has the flow a slot, or does it wait for one? That is so in all but the last three stages:
+ * FLOW_PARKED, FLOW_ENDING and FLOW_GONE. */
+static bool has_or_awaits_slot(const struct flow *flow) {
+    return flow->stage < FLOW_PARKED;
 }
 
 /* ---- ending ---- */
@@ -152,24 +164,36 @@ static void half_close_server(struct flow *flow) {
     flow_set_stage(flow, FLOW_LEAVING);
 }
 
-/* End the connection to the receiver, although the program has not ended its own. If `reason` is
- * NULL, the session is parked. Otherwise the program gets a 421 with that reason. */
-static void park_or_refuse(struct flow *flow, const char *reason) {
+/* The common part of the next two functions, which end the connection to the receiver although the
+ * program has not ended its own. `refusal` is the reason for a 421, or NULL to send none. */
+static void leave_server(struct flow *flow, const char *refusal) {
     if (smtp_phase(&flow->relayed->smtp) == SMTP_IDLE) {
         send_text(flow->relayed->server.fd, "QUIT\r\n");
     }
-    if (reason != NULL) {
-        send_client_closing_reply(flow, STATUS_BAD_CONNECTION, reason);
+    if (refusal != NULL) {
+        send_client_closing_reply(flow, STATUS_BAD_CONNECTION, refusal);
     } else {
         flow->relayed->session = SESSION_PARKED;
     }
     half_close_server(flow);
 }
 
-static bool close_idle_connection(struct flow *flow, const char *reason) {
-    const bool can_park = smtp_tracker_can_reconnect(&flow->relayed->smtp);
+/* Leave the receiver without the program's knowledge. */
+static void park_session(struct flow *flow) {
+    leave_server(flow, /* refusal = */ NULL);
+}
 
-    park_or_refuse(flow, can_park ? NULL : reason);
+/* Leave the receiver, and send the program a 421 with the reason. */
+static void refuse_session(struct flow *flow, const char *reason) {
+    leave_server(flow, reason);
+}
+
+static bool close_idle_connection(struct flow *flow, const char *reason) {
+    if (smtp_tracker_can_reconnect(&flow->relayed->smtp)) {
+        park_session(flow);
+    } else {
+        refuse_session(flow, reason);
+    }
     return true;
 }
 
@@ -247,9 +271,15 @@ static void connect_server(struct flow *flow, bool is_new) {
 
 enum { PEEK_NO_DATA = 0, PEEK_ENDED = -1 };
 
+/* Is this result of peek_socket_data() PEEK_ENDED, the only negative one? */
+static bool is_peek_ended(ssize_t size) {
+    return size < 0;
+}
+
 /* Copy a side's data to `peeked`, without consuming it. Return its size, PEEK_NO_DATA if there is
  * none now, or PEEK_ENDED if the peer has closed or the socket has failed. */
 static ssize_t peek_socket_data(struct side *side) {
+    /* A side that is known to have no data is treated as if recv() had failed with EAGAIN. */
     const ssize_t size = side->has_data ? recv(side->fd, peeked, sizeof peeked, MSG_PEEK) : -1;
     if (size < 0 && (!side->has_data || errno == EAGAIN)) {
         side->has_data = false;
@@ -262,8 +292,7 @@ static ssize_t peek_socket_data(struct side *side) {
 static void consume_socket_data(struct side *side, ssize_t used, ssize_t size) {
     (void)recv(side->fd, peeked, (size_t)used, MSG_TRUNC);
 
-    /* No new event will announce what is left: unused data, more than `peeked` holds, or the end.
-     */
+    /* No new event will announce unused data, more data than `peeked` holds, or the end. */
     side->has_data = used < size || size == sizeof peeked || side->hung_up;
     side->flow->active_at = clock_ms();
 }
@@ -312,7 +341,7 @@ static void forward_from_server(struct flow *flow) {
         track_replies(flow, (size_t)used);
         consume_socket_data(&relayed->server, used, size);
     }
-    if (size >= 0) {
+    if (!is_peek_ended(size)) {
         return;
     }
 
@@ -339,7 +368,7 @@ static bool admit_smtp_command(struct flow *flow, enum smtp_step step) {
     const struct smtp_tracker *smtp = &flow->relayed->smtp;
 
     if (step == STEP_MAIL && should_park_before_mail(flow, smtp)) {
-        park_or_refuse(flow, /* reason = */ NULL);
+        park_session(flow);
         return false;
     }
 
@@ -351,7 +380,7 @@ static bool admit_smtp_command(struct flow *flow, enum smtp_step step) {
 
     const char *reason = counting_delay_smtp_command(flow, smtp, result);
     if (reason != NULL) {
-        park_or_refuse(flow, reason);
+        refuse_session(flow, reason);
     }
     return false;
 }
@@ -392,7 +421,7 @@ static void forward_from_client(struct flow *flow) {
         flow->reports = 0;
         consume_socket_data(&relayed->client, used, size);
     }
-    if (size < 0) {
+    if (is_peek_ended(size)) {
         relayed->has_ended = true;
         half_close_server(flow);
     }
@@ -430,7 +459,7 @@ static void resume_session(struct flow *flow) {
     const bool is_accepted = smtp->code / 100 == 2;
     if (!is_accepted || smtp->is_lost) {
         smtp->reply.text[strcspn(smtp->reply.text, "\r\n")] = '\0';
-        park_or_refuse(flow, smtp->reply.text);
+        refuse_session(flow, smtp->reply.text);
     } else if (relayed->session == SESSION_PARKED && smtp->hello.length > 0) {
         relayed->session = SESSION_REPLAYED;
         smtp->awaited++;
@@ -439,6 +468,13 @@ static void resume_session(struct flow *flow) {
         relayed->session = SESSION_LIVE;
         flow_set_stage(flow, FLOW_OPEN);
     }
+}
+
+/* A parked flow asks for a slot like a new one, so clear the times from its last connection. */
+static void forget_times_of_old_slot(struct flow *flow) {
+    flow->look_at = 0;   /* its limits may be looked up at once */
+    flow->excess_at = 0; /* it has no slot that is in excess */
+    flow->paused_at = 0; /* no message of it waits for a rate limit */
 }
 
 /* When the program of a parked session sends a command, ask for a slot again. The relay answers
@@ -451,10 +487,10 @@ static void reconnect_on_client_command(struct flow *flow) {
     if (size >= QUIT_LENGTH && strncasecmp(peeked, "QUIT", QUIT_LENGTH) == 0) {
         send_text(flow->relayed->client.fd, "221 2.0.0 Bye\r\n");
         end_connection(flow);
-    } else if (size < 0) {
+    } else if (is_peek_ended(size)) {
         end_connection(flow);
     } else if (size > 0 && clock_ms() - flow->since >= SWEEP_MS) {
-        flow->paused_at = flow->excess_at = flow->look_at = 0;
+        forget_times_of_old_slot(flow);
         flow_set_stage(flow, FLOW_WAITING);
         admission_request_slot(flow);
     }
@@ -465,7 +501,7 @@ static void discard_client_data(struct flow *flow) {
     while ((size = peek_socket_data(&flow->relayed->client)) > 0) {
         consume_socket_data(&flow->relayed->client, size, size);
     }
-    if (size < 0) {
+    if (is_peek_ended(size)) {
         flow_end(flow);
     }
 }
@@ -473,40 +509,78 @@ static void discard_client_data(struct flow *flow) {
 /* Has the program closed its side while the flow waits or connects? If it has left data to
  * deliver, the flow goes on, unless its session is parked. This peeks at the client's socket. */
 static bool check_if_program_gave_up(struct flow *flow, struct side *client) {
-    if (flow->stage > FLOW_CONNECTING || !client->hung_up) {
+    if (!is_waiting_or_connecting(flow) || !client->hung_up) {
         return false;
     }
     return session_is_parked(flow) || peek_socket_data(client) <= 0;
 }
 
-/* Do all that is possible now, until the stage no longer changes. */
+/* A connection that has reached the receiver keeps its slot until the receiver has closed it. So
+ * finish the connect even if the program has hung up, unless its session is parked. */
+static bool should_finish_connect(const struct flow *flow, const struct side *client) {
+    return !(client->hung_up && session_is_parked(flow));
+}
+
+/* Read from the side that comes first in this stage: the receiver while there is a connection to
+ * it, and otherwise the program. */
+static void read_first_side(struct flow *flow, enum flow_stage stage) {
+    switch (stage) {
+    case FLOW_RESUMING:
+    case FLOW_OPEN:
+    case FLOW_LEAVING:
+        forward_from_server(flow);
+        break;
+    case FLOW_PARKED:
+        reconnect_on_client_command(flow);
+        break;
+    case FLOW_ENDING:
+        discard_client_data(flow);
+        break;
+    default:
+        break;
+    }
+}
+
+/* Send the receiver what is due, unless the flow has left `stage` because the receiver has closed.
+ */
+static void write_to_server(struct flow *flow, enum flow_stage stage) {
+    if (stage == FLOW_RESUMING && flow->stage == FLOW_RESUMING) {
+        resume_session(flow);
+    } else if (stage == FLOW_OPEN && flow->stage == FLOW_OPEN) {
+        forward_from_client(flow);
+    }
+}
+
+/* Do all that is possible now. Each round does the work of the stage in which it has begun. If that
+ * changes the stage, another round follows, because no new event will announce data that is
+ * already there.
+ *
+ *   stage       the work of a round                            next stage
+ *   WAITING     end it if the program has given up             ENDING
+ *   CONNECTING  finish the connect, then as for WAITING        OPEN, RESUMING, ENDING
+ *   RESUMING    read the receiver's replies, replay the EHLO   OPEN, LEAVING, ENDING
+ *   OPEN        forward the replies, then the commands         LEAVING, ENDING
+ *   LEAVING     read the receiver's last data                  PARKED, ENDING
+ *   PARKED      ask for a slot at the program's next command   WAITING, CONNECTING, ENDING
+ *   ENDING      discard the program's data                     GONE
+ *
+ * A flow that enters ENDING goes on to GONE at once if its program has already closed. */
 static void advance_connection(struct flow *flow) {
     struct side *client = &flow->relayed->client;
-    enum flow_stage stage = FLOW_GONE;
+    enum flow_stage round_stage = FLOW_GONE; /* a flow that is gone needs no round */
 
-    while (stage != flow->stage) {
-        stage = flow->stage;
+    while (round_stage != flow->stage) {
+        round_stage = flow->stage;
 
-        /* A connection that has reached the receiver keeps its slot until that has closed it. */
-        if (stage == FLOW_CONNECTING && !(client->hung_up && session_is_parked(flow))) {
+        if (round_stage == FLOW_CONNECTING && should_finish_connect(flow, client)) {
             finish_connect(flow);
         }
-
         if (check_if_program_gave_up(flow, client)) {
             end_connection(flow);
-        } else if (stage == FLOW_RESUMING || stage == FLOW_OPEN || stage == FLOW_LEAVING) {
-            forward_from_server(flow);
-        } else if (stage == FLOW_PARKED) {
-            reconnect_on_client_command(flow);
-        } else if (stage == FLOW_ENDING) {
-            discard_client_data(flow);
+        } else {
+            read_first_side(flow, round_stage);
         }
-
-        if (stage == FLOW_RESUMING && flow->stage == FLOW_RESUMING) {
-            resume_session(flow);
-        } else if (stage == FLOW_OPEN && flow->stage == FLOW_OPEN) {
-            forward_from_client(flow);
-        }
+        write_to_server(flow, round_stage);
     }
 }
 
@@ -701,11 +775,10 @@ static bool start_relay(void) {
     return open_relay_listener(&v4, AF_INET) && open_relay_listener(&v6, AF_INET6);
 }
 
-/* Has any connection a slot, or does it wait for one? */
 static bool any_connection_is_busy(void) {
     const struct flow *flow;
     cds_list_for_each_entry(flow, &flows, place) {
-        if (flow->stage < FLOW_PARKED) { /* not PARKED, ENDING or GONE */
+        if (has_or_awaits_slot(flow)) {
             return true;
         }
     }
@@ -727,10 +800,12 @@ static void end_all_connections(void) {
     struct flow *flow;
     cds_list_for_each_entry(flow, &flows, place) {
         if (flow->stage == FLOW_RESUMING || flow->stage == FLOW_OPEN) {
-            park_or_refuse(flow, GATE_ENDS);
+            refuse_session(flow, GATE_ENDS);
         } else if (flow->stage == FLOW_LEAVING && session_is_parked(flow)) {
+            /* When the receiver has closed, this flow must end instead of becoming FLOW_PARKED.
+             * Its program gets no 421, and only sees the end of the connection. */
             flow->relayed->session = SESSION_REFUSED;
-        } else if (flow->stage <= FLOW_CONNECTING || flow->stage == FLOW_PARKED) {
+        } else if (is_waiting_or_connecting(flow) || flow->stage == FLOW_PARKED) {
             refuse_waiting_connection(flow, GATE_ENDS);
         }
     }
