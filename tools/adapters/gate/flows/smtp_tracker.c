@@ -4,11 +4,16 @@
  * line at a time. Commands can be pipelined, so `awaited` counts the replies that the receiver
  * owes: one for the greeting, one for each command, and one for the end of each message's text.
  *
- * Two states are special:
- *   joining  The tracker has begun in mid-session, so a line can be a command or message text.
- *            Such lines are noted in `doubtful`, until the next reply ends this state.
- *   lost     Commands cannot be recognised any more: after TLS, BDAT or a reply that was not owed.
- */
+ * The tracker is in the first of these states whose flag is set:
+ *   state     flag        the program's bytes are       next state
+ *   TLS       in_tls      encrypted, as are replies     none
+ *   lost      is_lost     not followed, unlike replies  none, except TLS
+ *   joining   is_joining  commands or message text      any other, at the first reply
+ *   text      in_data     the text of a message         commands, at the final dot or a refusal
+ *   commands  none        commands                      text at DATA, TLS at the 220 to STARTTLS,
+ *                                                       lost at BDAT or a reply that was not owed
+ * `in_tls` implies `is_lost`. Only a tracker that has begun in mid-session is joining, and it notes
+ * the lines that may be commands in `doubtful`. */
 #include "tools/adapters/gate/flows/smtp_tracker.h"
 
 #include <stdlib.h>
@@ -115,8 +120,18 @@ static bool line_answers_auth_challenge(const struct smtp_tracker *smtp) {
     return smtp->code == CODE_AUTH_CHALLENGE && smtp->awaited == 0;
 }
 
+/* Compare only the first VERB_LENGTH letters of the command, which identify it. */
 static bool has_verb(const char *text, const char *verb) {
     return strncasecmp(text, verb, VERB_LENGTH) == 0;
+}
+
+/* Follow a command such as AUTH, STARTTLS or BDAT, whose effect on the receiver a new connection
+ * would not have. No other command changes `asks_tls`, and no reply does, so it stays set after a
+ * refused STARTTLS. It has an effect only if a later reply has the code 220. */
+static void track_other_command(struct smtp_tracker *smtp, const struct line *line) {
+    smtp->cannot_replay = true;
+    smtp->asks_tls = begins_with(line->text, "STARTTLS");
+    smtp->is_lost = has_verb(line->text, "BDAT"); /* any bytes follow */
 }
 
 /* Follow the complete line in `smtp->command`, which is not part of a message's text. */
@@ -126,12 +141,12 @@ static void track_command(struct smtp_tracker *smtp) {
 
     smtp->awaited++;
     if (is_answer) {
-        smtp->is_unique = true;
+        smtp->cannot_replay = true;
     } else if (has_verb(line->text, "EHLO") || has_verb(line->text, "HELO")) {
         smtp->hello = *line;
         /* A line that was too long to store cannot be replayed. */
-        if (!smtp->is_unique) {
-            smtp->is_unique = line->text[line->length - 1] != '\n';
+        if (!smtp->cannot_replay) {
+            smtp->cannot_replay = line->text[line->length - 1] != '\n';
         }
         smtp->in_mail = false;
     } else if (has_verb(line->text, "MAIL")) {
@@ -149,9 +164,7 @@ static void track_command(struct smtp_tracker *smtp) {
         smtp->text_has_ended = false;
         smtp->until_354 = smtp->awaited;
     } else if (!has_verb(line->text, "NOOP")) {
-        smtp->is_unique = true;
-        smtp->asks_tls = begins_with(line->text, "STARTTLS");
-        smtp->is_lost = has_verb(line->text, "BDAT"); /* any bytes follow */
+        track_other_command(smtp, line);
     }
 }
 
@@ -192,6 +205,7 @@ enum smtp_step smtp_tracker_classify_command(const struct smtp_tracker *smtp, co
     if (has_verb(data, "DATA") || has_verb(data, "BDAT")) {
         return STEP_TEXT;
     }
+    /* `data` may have only VERB_LENGTH bytes, so "STAR" is taken for STARTTLS. */
     if (has_verb(data, "STARTTLS") || is_tls_handshake_start(smtp, data, size)) {
         return STEP_TEXT;
     }
@@ -249,6 +263,8 @@ size_t smtp_tracker_on_command(struct smtp_tracker *smtp, const char *data, size
         if (is_whole) {
             track_line_of_program(smtp);
         }
+
+        /* After a whole line, the next one begins. A part of a line stays for the next call. */
         smtp->command.length = is_whole ? 0 : smtp->command.length;
     }
     return size;
@@ -256,11 +272,42 @@ size_t smtp_tracker_on_command(struct smtp_tracker *smtp, const char *data, size
 
 /* ---- replies ---- */
 
+/* Has the receiver taken a dot with a bare LF for the end of the text? Any reply after the one to
+ * DATA shows that. */
+static bool reply_answers_bare_dot(const struct smtp_tracker *smtp) {
+    return smtp->in_data && smtp->may_have_ended && smtp->until_354 == 0;
+}
+
+static void end_text_at_bare_dot(struct smtp_tracker *smtp) {
+    smtp->may_have_ended = false;
+    smtp->in_mail = false;
+    smtp->awaited++; /* the current reply was owed after all */
+}
+
+/* Does the program send a message's text after the reply with `smtp->code`? After a 354 it does,
+ * unless it has sent all of the text in advance. Any other reply ends the text, except one to a
+ * command that was pipelined before DATA. */
+static bool text_follows_reply(const struct smtp_tracker *smtp, bool answers_command_before_data) {
+    if (smtp->code == CODE_SEND_TEXT) {
+        return !smtp->text_has_ended;
+    }
+    return smtp->in_data && answers_command_before_data;
+}
+
+/* The commands cannot be followed after TLS has begun, or after a reply that was not owed. */
+static bool is_lost_after_reply(const struct smtp_tracker *smtp) {
+    if (smtp->is_lost || smtp->in_tls) {
+        return true;
+    }
+    return smtp->awaited == 0 && !smtp->only_counts;
+}
+
 /* Follow the last line of a reply, which is in `smtp->reply`. */
 static void track_reply(struct smtp_tracker *smtp) {
     const char digits[] = {smtp->reply.text[0], smtp->reply.text[1], smtp->reply.text[2], '\0'};
     const bool answers_command_before_data = smtp->until_354 > 1;
 
+    /* The first real reply ends the joining, and shows that the doubtful lines were commands. */
     if (smtp->is_joining) {
         if (strspn(digits, "0123456789") < strlen(digits)) { /* the rest of a line, or TLS */
             return;
@@ -270,22 +317,18 @@ static void track_reply(struct smtp_tracker *smtp) {
     }
     smtp->code = (int)strtol(digits, NULL, 10);
 
-    /* The receiver has taken a dot with a bare LF for the end of the text, and answers that. */
-    if (smtp->in_data && smtp->may_have_ended && smtp->until_354 == 0) {
-        smtp->may_have_ended = false;
-        smtp->in_mail = false;
-        smtp->awaited++;
+    /* Enter or leave the text. */
+    if (reply_answers_bare_dot(smtp)) {
+        end_text_at_bare_dot(smtp);
     }
-
-    /* After a 354 the text follows, unless the program has sent all of it in advance. Any other
-     * reply ends the text, except one to a command that was pipelined before DATA. */
-    smtp->in_data = smtp->code == CODE_SEND_TEXT ? !smtp->text_has_ended
-                                                 : smtp->in_data && answers_command_before_data;
+    smtp->in_data = text_follows_reply(smtp, answers_command_before_data);
     smtp->until_354 = answers_command_before_data ? smtp->until_354 - 1 : 0;
 
-    /* The commands cannot be followed after TLS has begun, or after a reply that was not owed. */
+    /* Enter TLS, or get lost. */
     smtp->in_tls = smtp->asks_tls && smtp->code == CODE_READY;
-    smtp->is_lost = smtp->is_lost || smtp->in_tls || (smtp->awaited == 0 && !smtp->only_counts);
+    smtp->is_lost = is_lost_after_reply(smtp);
+
+    /* Count the reply last, because is_lost_after_reply() asks whether it was owed. */
     smtp->awaited = smtp->awaited > 0 ? smtp->awaited - 1 : 0;
 }
 
@@ -330,5 +373,5 @@ bool smtp_tracker_is_in_transaction(const struct smtp_tracker *smtp) {
 }
 
 bool smtp_tracker_can_reconnect(const struct smtp_tracker *smtp) {
-    return smtp_phase(smtp) == SMTP_IDLE && !smtp->is_unique;
+    return smtp_phase(smtp) == SMTP_IDLE && !smtp->cannot_replay;
 }

@@ -26,6 +26,13 @@ struct doubtful_commands {
     bool mail, data, bdat;
 };
 
+/**
+ * The flags `in_tls`, `is_lost`, `is_joining` and `in_data` give the state, in this precedence; see
+ * smtp_tracker.c. `until_354`, `uses_bare_lf`, `may_have_ended` and `text_has_ended` only serve to
+ * find the beginning and the end of a text, and `asks_tls` the beginning of TLS. `in_mail`,
+ * `has_seen_mail`, `cannot_replay` and `is_answered` describe the session in any state.
+ * `only_counts` is an option.
+ */
 struct smtp_tracker {
     uint32_t awaited;    /**< replies that the receiver owes */
     uint32_t messages;   /**< the number of messages that have begun */
@@ -37,11 +44,11 @@ struct smtp_tracker {
     /** MAIL was seen; else `in_mail` is only what smtp_tracker_begin_mid_session() assumes. */
     bool has_seen_mail;
     bool in_data;  /**< the program sends the text of a message */
-    bool asks_tls; /**< the program has sent STARTTLS */
+    bool asks_tls; /**< the program has sent STARTTLS, which may have been refused */
     bool in_tls;   /**< TLS has begun, so neither side can be followed any more */
     bool is_lost;  /**< the program's side cannot be followed any more */
     /** Repeating `hello` would not restore the receiver's state, for example after AUTH. */
-    bool is_unique;
+    bool cannot_replay;
     bool is_answered;    /**< the last data came from the receiver, not from the program */
     bool uses_bare_lf;   /**< the DATA command had no CR */
     bool may_have_ended; /**< the last line of the text was a dot with a bare LF */
