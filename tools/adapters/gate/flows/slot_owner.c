@@ -5,9 +5,13 @@
  * Only /proc says which process has a socket. Reading it needs capabilities that allow much
  * more, so only a child process, the helper, keeps them. The gate sends it a `struct question`,
  * and waits for an int. There are two kinds of question:
- *   pid != 0  Has this process, or a descendant, the socket `inode`? The answer is 1 or 0.
- *   pid == 0  Which of the sockets `others` is a "sibling" of `inode`, that is, in the same
- *             process? The answer is an index, or -1. fallback.c needs this. */
+ *   For an owner:   Has the process `pid`, or a descendant, the socket `inode`? The answer is
+ *                   HAS_SOCKET or 0.
+ *   For a sibling:  Which of the sockets `others` is in the same process as `inode`? The answer is
+ *                   an index, or NO_SIBLING. fallback.c needs this. `pid` is ASK_FOR_SIBLING.
+ *
+ * A process can end at any time, and then its files in /proc cannot be opened. The helper treats
+ * it as a process without sockets: calls on a descriptor of -1 just fail. */
 #include <dirent.h>
 #include <errno.h>
 #include <linux/capability.h>
@@ -29,10 +33,12 @@
 #include "tools/lib/children.h"
 
 enum { PATH_BYTES = 64 };
+enum { ASK_FOR_SIBLING = 0 };             /* in place of a question's pid */
+enum { HAS_SOCKET = 1, NO_SIBLING = -1 }; /* answers of the helper */
 
 /* What the gate asks the helper. */
 struct question {
-    pid_t pid;           /* the process that holds slots; 0: the question is for a sibling */
+    pid_t pid;           /* the process that holds slots, or ASK_FOR_SIBLING */
     uint32_t is_service; /* nonzero: it is slotshare-socket, and holds them for its clients */
     uint32_t inode;      /* the inode of the socket */
     uid_t user;          /* the user of the socket */
@@ -88,7 +94,7 @@ static bool is_new_pid(const pid_t *pids, size_t count, pid_t pid) {
 
 /* List the processes that are connected to slotshare-socket, and return their number.
  * SO_PEERCRED names the process at the other end of a socket, so this takes a copy of each of
- * the service's sockets. */
+ * the service's sockets. A socket that cannot be copied is skipped, because getsockopt() fails. */
 static size_t list_socket_service_clients(const struct question *question, pid_t *pids,
                                           size_t capacity) {
     const int service = (int)syscall(SYS_pidfd_open, question->pid, 0);
@@ -154,6 +160,9 @@ static bool search_process_for_socket(pid_t pid, const struct question *question
         fstat(dirfd(files), &process) == 0 && may_own_socket(process.st_uid, question);
     while (may_own && search->sockets_left-- > 0 && next_socket_of_process(files, &inode) >= 0) {
         found = found || inode == question->inode;
+
+        /* Only an index below the best one so far matters. A match becomes the new bound, which
+         * ends this loop. */
         for (int i = 0; i < search->first; i++) {
             search->first = question->others[i] == inode ? i : search->first;
         }
@@ -172,6 +181,9 @@ static int find_socket_of_same_process(const struct question *question) {
     struct dirent **entries = NULL;
 
     bool found = search_process_for_socket(last_pid, question, &search);
+
+    /* `i` counts down from the number of entries in /proc. The loop does not run if `last_pid` had
+     * the socket, or if scandir() returns -1. Entries that are no processes give a pid of 0. */
     for (int i = found ? 0 : scandir("/proc", &entries, NULL, versionsort); i-- > 0;) {
         const pid_t pid = (pid_t)strtol(entries[i]->d_name, NULL, 10);
         if (!found && pid > 0 && search_process_for_socket(pid, question, &search)) {
@@ -182,7 +194,7 @@ static int find_socket_of_same_process(const struct question *question) {
     }
 
     free((void *)entries);
-    return found && search.first < SIBLINGS_MAX ? search.first : -1;
+    return found && search.first < SIBLINGS_MAX ? search.first : NO_SIBLING;
 }
 
 /* Fork the helper, which answers questions on the socket `gate`. @return false, and errno */
@@ -199,8 +211,8 @@ static bool start_helper(int gate) {
     keeper_close_other_descriptors(&gate, 1);
 
     while (read(gate, &question, sizeof question) == sizeof question) {
-        const int answer = question.pid != 0 ? process_tree_has_socket(&question)
-                                             : find_socket_of_same_process(&question);
+        const int answer = question.pid != ASK_FOR_SIBLING ? process_tree_has_socket(&question)
+                                                           : find_socket_of_same_process(&question);
         (void)send(gate, &answer, sizeof answer, MSG_NOSIGNAL);
     }
     _exit(0);
@@ -225,6 +237,7 @@ static void warn_if_pidfd_getfd_is_forbidden(void) {
     (void)close(self);
 }
 
+/* After a failure, the socket pair can stay open. The gate does not start then. */
 bool slot_owner_start(void) {
     const uint32_t rights = 1U << CAP_SYS_PTRACE | 1U << CAP_DAC_READ_SEARCH;
     struct __user_cap_header_struct self = {.version = _LINUX_CAPABILITY_VERSION_3};
@@ -264,11 +277,11 @@ int slot_owner_find_socket_of_same_process(uint32_t inode, uid_t user,
                                            const uint32_t others[SIBLINGS_MAX]) {
     enum { TIME_FACTOR = 5, BURST_MS = 2000 };
     static int64_t empty_at; /* when the bucket will be empty; each search postpones that */
-    struct question question = {.inode = inode, .user = user};
+    struct question question = {.inode = inode, .user = user}; /* `pid` is ASK_FOR_SIBLING */
     const int64_t now = clock_ms();
 
     if (empty_at - now > (int64_t)TIME_FACTOR * BURST_MS) {
-        return -1;
+        return NO_SIBLING;
     }
 
     memcpy(question.others, others, sizeof question.others);
@@ -277,46 +290,57 @@ int slot_owner_find_socket_of_same_process(uint32_t inode, uid_t user,
     return answer;
 }
 
+/* A search for the owner of slots that has a connection's socket. */
 struct owner_search {
-    const struct path *path; /* NULL once `question` has the inode and the user of its socket */
+    const struct path *path_to_query; /* the connection; NULL once its socket has been looked up */
+    /* After that lookup, it has the socket's inode and user. Its `pid` is the result of the search,
+     * or 0 while no owner has been found. */
     struct question question;
 };
+
+/* Ask the helper whether this owner has the socket. Its pid stays in the question only if so. */
+static void ask_about_owner(struct question *question, const struct slotshare_owner_stat *owner) {
+    question->pid = owner->pid;
+    if (ask_privileged_helper(question) != HAS_SOCKET) {
+        question->pid = 0;
+    }
+}
 
 /* Called for each owner of slots. If that process has the connection's socket, leave its pid in
  * `search->question.pid`, and return nonzero to end the listing. */
 static int check_if_owner_has_socket(const struct slotshare_owner_stat *owner, void *arg) {
     struct owner_search *search = arg;
-    char path[PATH_BYTES];
+    struct question *question = &search->question;
+    char proc_path[PATH_BYTES];
     struct stat process;
 
     if (owner->held == 0 || owner->pid == 0 || owner->pid == getpid()) {
         return 0;
     }
 
-    /* Ask the kernel for the socket only once, and only if there is an owner to check. */
-    if (search->path != NULL) {
+    /* Ask the kernel for the socket only once, and only if there is an owner to check. If the query
+     * fails, the inode is 0. */
+    if (search->path_to_query != NULL) {
         struct local_socket socket;
-        (void)local_socket_query(search->path, &socket);
+        (void)local_socket_query(search->path_to_query, &socket);
+
+        /* This also sets `path_to_query` to NULL. */
         *search = (struct owner_search){.question = {.inode = socket.inode, .user = socket.user}};
     }
 
     /* `command` has only the beginning of a long name. */
-    search->question.is_service =
+    question->is_service =
         strncmp(owner->command, "slotshare-socket", sizeof owner->command - 1) == 0;
-    (void)snprintf(path, sizeof path, "/proc/%d", (int)owner->pid);
-    if (search->question.inode == 0 || stat(path, &process) != 0) {
+    (void)snprintf(proc_path, sizeof proc_path, "/proc/%d", (int)owner->pid);
+    if (question->inode == 0 || stat(proc_path, &process) != 0) {
         return 0;
     }
-    if (!search->question.is_service && !may_own_socket(process.st_uid, &search->question)) {
+    if (!question->is_service && !may_own_socket(process.st_uid, question)) {
         return 0;
     }
 
-    search->question.pid = owner->pid;
-    const bool has_socket = ask_privileged_helper(&search->question) == 1;
-    if (!has_socket) {
-        search->question.pid = 0;
-    }
-    return search->question.pid != 0;
+    ask_about_owner(question, owner);
+    return question->pid != 0;
 }
 
 /* A search for any slot of another process than the gate. */
@@ -334,7 +358,7 @@ static int check_if_slot_is_foreign(const struct slotshare_slot_stat *slot, void
 /* Listing the owners takes system calls, and usually only the gate has slots. */
 pid_t slot_owner_find(const struct path *path) {
     slotshare *handle = gate_segment.handle;
-    struct owner_search search = {.path = path};
+    struct owner_search search = {.path_to_query = path};
     struct foreign_search foreign = {.self = getpid()};
 
     if (!path->is_local || gate_segment.result != SLOTSHARE_OK) {
