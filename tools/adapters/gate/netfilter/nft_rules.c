@@ -40,7 +40,10 @@
  *   mail                                accepts the exempt users and addresses
  *   lead                                gets the chosen SYNs, and differs by table and mode
  *
- * nft gets all commands as one line, so each statement below ends with a semicolon. */
+ * nft gets all commands as one line, so each statement below ends with a semicolon. In the long
+ * formats, the comment on each argument names the chain and the rule that use it. */
+#define BEGIN_CHAIN(name) "chain " name " { "
+#define END_CHAIN "}; "
 #define MATCH_SYN "tcp flags & (syn | ack) == syn "
 #define DIGITS "0123456789"
 
@@ -161,6 +164,14 @@ static void write_accept_from_uplinks(FILE *out) {
  * NAT, which thus has precedence, and those of slotshare_hold follow. */
 enum { AFTER_NAT = -90, AFTER_GATE = -80 };
 
+/* These priorities interleave with those of the chains in packet_queue.c. */
+#define BEFORE_INSPECT_IN "1999999999" /* just before the input chain `inspect_in` */
+#define BEFORE_INSPECT_OUT "-401"      /* just before the postrouting chain `inspect_out` */
+#define AFTER_ADMIT "2000000002"       /* just after `admit`, which labels the SYNs that may pass */
+
+/* How many bytes of a packet with the program's data are copied to the log. */
+#define LOGGED_DATA_BYTES "128"
+
 /* Write a rule for each kind of interface that containers have. side: "iif" or "oif" */
 static void write_container_rules(FILE *out, const char *side, const char *rest) {
     (void)fprintf(out, "meta %skind \"bridge\" %s; meta %skind \"veth\" %s; ", side, rest, side,
@@ -169,7 +180,7 @@ static void write_container_rules(FILE *out, const char *side, const char *rest)
 
 /* Write the chains `ports` and `mail`, which go to the chain `lead` for a chosen connection. */
 static bool write_match_chains(FILE *out) {
-    (void)fputs("chain mail { ", out);
+    (void)fputs(BEGIN_CHAIN("mail"), out);
     if (!gate_parse_option_list("except-to", settings.except_to,
                                 "an address or a network, such as 192.0.2.0/24",
                                 write_destination_match, out) ||
@@ -183,28 +194,30 @@ static bool write_match_chains(FILE *out) {
     write_exempt_users(out, "slotshare-exempt");
     write_local_address_exemptions(out);
 
-    (void)fputs("ct status dnat accept; goto lead; }; chain ports { ", out);
+    (void)fputs("ct status dnat accept; goto lead; " END_CHAIN BEGIN_CHAIN("ports"), out);
     for (uint32_t i = 0; i < MAIL_PORTS + settings.further.count; i++) {
         (void)fprintf(out, "tcp dport %u goto mail; ", smtp_ports_get(&settings.further, i));
     }
-    (void)fputs("}; ", out);
+    (void)fputs(END_CHAIN, out);
     return true;
 }
 
+/* Write the hooks of the relay, and the chains behind them. type: "nat" or "filter" */
 static bool write_relay_match_rules(FILE *out, const char *type, int priority) {
     const bool ok = write_match_chains(out);
     (void)fprintf(out,
                   "chain host { type %s hook output priority %d; " MATCH_SYN
                   "meta mark != %d goto ports; }; "
                   "chain containers { type %s hook prerouting priority %d; ",
-                  /* host: */ type, priority, GATE_MARK,
-                  /* containers: */ type, priority);
+                  type, priority,  /* host */
+                  GATE_MARK,       /* not the relay's own connections */
+                  type, priority); /* containers, which ends below */
     write_accept_from_uplinks(out);
 
     /* The last test leaves out connections between containers of one network. */
     write_container_rules(
         out, "iif", MATCH_SYN "fib daddr type unicast fib daddr . iif oif missing goto ports");
-    (void)fputs("}; ", out);
+    (void)fputs(END_CHAIN, out);
     return ok;
 }
 
@@ -263,15 +276,23 @@ static bool write_relay_mode_table(FILE *out) {
     return write_relay_match_rules(out, "nat", AFTER_NAT);
 }
 
-static bool write_relay_hold_table(FILE *out) {
-    (void)fputs("chain ends { type nat hook output priority 0; ct state invalid accept; }; ", out);
+/* If mail must wait while no gate runs, write the chain `lead` that drops each chosen SYN. */
+static void write_relay_hold_lead(FILE *out) {
     if (settings.holds) {
         write_copy_detection_rules(out);
         (void)fputs("chain lead { " ACCEPT_IF_COPY "drop; }; ", out);
     }
+}
+
+/* The chain `ends` changes no packet. As a NAT chain, it keeps NAT working after slotshare_gate has
+ * gone, and its rule does the same for connection tracking. nftables.c also looks for that rule, to
+ * see whether the table still exists. */
+static bool write_relay_hold_table(FILE *out) {
+    (void)fputs("chain ends { type nat hook output priority 0; ct state invalid accept; }; ", out);
+    write_relay_hold_lead(out);
 
     if (!settings.holds) {
-        return true;
+        return true; /* mail passes without a gate, so no connection needs to be chosen */
     }
     return write_relay_match_rules(out, "filter", AFTER_GATE);
 }
@@ -281,7 +302,7 @@ static bool write_relay_hold_table(FILE *out) {
 static bool write_direct_match_rules(FILE *out, int priority) {
     const bool ok = write_match_chains(out);
 
-    (void)fputs("chain guests { ", out);
+    (void)fputs(BEGIN_CHAIN("guests"), out);
     write_accept_from_uplinks(out);
     for (size_t i = 0; i < host_networks.bridges.count; i++) {
         write_interface_match(out, "iif", host_networks.bridges.index[i]);
@@ -290,74 +311,128 @@ static bool write_direct_match_rules(FILE *out, int priority) {
     }
 
     write_container_rules(out, "iif", "fib daddr type unicast goto ports");
-    (void)fprintf(
-        out,
-        "}; chain host { type filter hook output priority %d; " MATCH_SYN "goto ports; }; "
-        "chain forwarded { type filter hook forward priority %d; " MATCH_SYN "goto guests; }; ",
-        priority, priority);
+    (void)fprintf(out,
+                  END_CHAIN /* of guests */
+                  "chain host { type filter hook output priority %d; " MATCH_SYN "goto ports; }; "
+                  "chain forwarded { type filter hook forward priority %d; " MATCH_SYN
+                  "goto guests; }; ",
+                  priority, priority);
     return ok;
 }
 
 /* Not all kernels log a packet's conntrack zone, so log a SYN once for each bit of its zone. */
 static void write_conntrack_zone_log_rules(FILE *out, int group) {
-    (void)fputs("chain zone { ct original zone 0 accept; ", out);
+    (void)fputs(BEGIN_CHAIN("zone") "ct original zone 0 accept; ", out);
     for (unsigned bit = 1; bit <= UINT16_MAX; bit <<= 1) {
         (void)fprintf(out,
                       "ct original zone & %u != 0 log prefix \"" LOG_ZONE
                       "%u\" group %d queue-threshold 1; ",
                       bit, bit, group);
     }
-    (void)fputs("}; ", out);
+    (void)fputs(END_CHAIN, out);
 }
 
-/* Write the chains that copy packets of chosen connections to the log. It gets each SYN before
- * source NAT, and FINs and resets at once. Of the data it gets the last packet of each write, in
- * batches.
- *   watch_in, watch_out  the hooks; watch_out also drops the program's packets after a refusal
- *   chosen               separates SYNs, FINs and resets from the data of admitted connections
- *   control              logs a SYN, and drops a SYN-ACK unless its connection is admitted
- *   watch                logs the resets, SYN-ACKs and FINs of an admitted connection
- *   written              logs its data
- * The FINs and data of an inspected connection are not logged, because they go to the queue. */
-static void write_log_rules(FILE *out, int group) {
+/* Write the chains that log the packets of an admitted connection: `watch` for its resets, SYN-ACKs
+ * and FINs, and `written` for its data. The FINs and data of an inspected connection are not
+ * logged, because they go to the queue. "queue-threshold 1" delivers a packet at once. */
+static void write_admitted_log_chains(FILE *out, int group) {
     (void)fprintf(out,
-                  "chain watch { tcp flags & rst != 0 log group %d queue-threshold 1 accept; "
-                  "tcp flags & syn != 0 log group %d accept; ct label %d accept; "
+                  "chain watch { "
+                  "tcp flags & rst != 0 log group %d queue-threshold 1 accept; "
+                  "tcp flags & syn != 0 log group %d accept; "
+                  "ct label %d accept; "
                   "tcp flags & fin != 0 log group %d queue-threshold 1 accept; }; "
-                  "chain written { ct label %d accept; ct direction reply log group %d accept; "
-                  "log group %d snaplen 128; }; ",
-                  /* watch: */ group, group, LABEL_INSPECTED, group,
-                  /* written: */ LABEL_INSPECTED, group, group);
+                  "chain written { "
+                  "ct label %d accept; "
+                  "ct direction reply log group %d accept; "
+                  "log group %d snaplen " LOGGED_DATA_BYTES "; }; ",
+                  group,           /* watch: a reset */
+                  group,           /* watch: a SYN-ACK */
+                  LABEL_INSPECTED, /* watch: skip if inspected */
+                  group,           /* watch: a FIN */
+                  LABEL_INSPECTED, /* written: skip if inspected */
+                  group,           /* written: the receiver's data */
+                  group);          /* written: the program's data */
+}
+
+/* Write the chain that separates SYNs, FINs and resets from the data of admitted connections. */
+static void write_chosen_chain(FILE *out) {
     (void)fprintf(out,
                   "chain chosen { tcp flags & (syn | rst | fin) != 0 goto control; "
                   "tcp flags & psh != 0 ct label %d goto written; }; ",
                   LABEL_ADMITTED);
+}
+
+/* Write the chain `control`, which logs a SYN, and drops a SYN-ACK unless its connection is
+ * admitted. Also write the hooks `watch_in` and `watch_out`. The latter drops the program's packets
+ * after a refusal. */
+static void write_control_chain_and_log_hooks(FILE *out, int group) {
+    const char *after_syn = settings.has_zones ? "goto zone" : "accept";
+
     (void)fprintf(out,
                   "chain control { " MATCH_SYN "log group %d queue-threshold 1 %s; "
-                  "ct label %d goto watch; tcp flags & syn != 0 drop; }; "
-                  "chain watch_in { type filter hook input priority 1999999999; "
+                  "ct label %d goto watch; "
+                  "tcp flags & syn != 0 drop; }; "
+                  "chain watch_in { type filter hook input priority " BEFORE_INSPECT_IN "; "
                   "ct label %d goto chosen; }; "
-                  "chain watch_out { type filter hook postrouting priority -401; "
-                  "ct label %d ct direction original drop; ct label %d goto chosen; }; ",
-                  /* control: */ group, settings.has_zones ? "goto zone" : "accept", LABEL_ADMITTED,
-                  /* watch_in: */ LABEL_CHOSEN,
-                  /* watch_out: */ LABEL_REFUSED, LABEL_CHOSEN);
+                  "chain watch_out { type filter hook postrouting priority " BEFORE_INSPECT_OUT "; "
+                  "ct label %d ct direction original drop; "
+                  "ct label %d goto chosen; }; ",
+                  group, after_syn, /* control: log a SYN */
+                  LABEL_ADMITTED,   /* control: goto watch */
+                  LABEL_CHOSEN,     /* watch_in: goto chosen */
+                  LABEL_REFUSED,    /* watch_out: drop */
+                  LABEL_CHOSEN);    /* watch_out: goto chosen */
+}
+
+/* Write the chains that copy packets of chosen connections to the log. It gets each SYN before
+ * source NAT, and FINs and resets at once. Of the data it gets the last packet of each write, in
+ * batches. A packet takes one of these ways:
+ *
+ *   watch_in, watch_out -> chosen -> control -> watch   if it has SYN, FIN or RST
+ *   watch_in, watch_out -> chosen -> written            otherwise, if it has PSH */
+static void write_log_rules(FILE *out, int group) {
+    write_admitted_log_chains(out, group);
+    write_chosen_chain(out);
+    write_control_chain_and_log_hooks(out, group);
 }
 
 static bool write_direct_mode_table(FILE *out) {
     const int group = (int)settings.listen - 1;
+
     (void)fprintf(out,
-                  "chain lead { ct state invalid,untracked log prefix \"" LOG_UNTRACKED
-                  "\" group %d drop; ct label set %d; }; "
-                  "chain probe { type filter hook output priority %d; ip daddr " PROBE_ADDRESS
-                  " tcp dport %d " MATCH_SYN "ct label set %d; }; ",
-                  /* lead: */ group, LABEL_CHOSEN,
-                  /* probe: */ AFTER_NAT, (int)settings.listen, LABEL_CHOSEN);
+                  "chain lead { "
+                  "ct state invalid,untracked log prefix \"" LOG_UNTRACKED "\" group %d drop; "
+                  "ct label set %d; }; "
+                  "chain probe { type filter hook output priority %d; "
+                  "ip daddr " PROBE_ADDRESS " tcp dport %d " MATCH_SYN "ct label set %d; }; ",
+                  group,                /* lead: log and drop */
+                  LABEL_CHOSEN,         /* lead: set the label */
+                  AFTER_NAT,            /* probe: the priority */
+                  (int)settings.listen, /* probe: the port */
+                  LABEL_CHOSEN);        /* probe: set the label */
+
     if (settings.has_zones) {
         write_conntrack_zone_log_rules(out, group);
     }
     write_log_rules(out, group);
     return write_direct_match_rules(out, AFTER_NAT);
+}
+
+/* Write the chains that hold mail in the direct mode: `lead` labels a SYN as chosen, and `unseen`
+ * drops it unless a gate has admitted it in between. */
+static void write_direct_holding_chains(FILE *out) {
+    (void)fprintf(out,
+                  "chain lead { "
+                  "ct label %d accept; " ACCEPT_IF_COPY "ct state invalid,untracked drop; "
+                  "ct label set %d; }; "
+                  "chain unseen { type filter hook postrouting priority " AFTER_ADMIT "; "
+                  "ct label %d accept; "
+                  "ct label %d " MATCH_SYN "drop; }; ",
+                  LABEL_CHOSEN,   /* lead: accept if it has the label */
+                  LABEL_CHOSEN,   /* lead: set the label */
+                  LABEL_ADMITTED, /* unseen: accept */
+                  LABEL_CHOSEN);  /* unseen: drop */
 }
 
 /* Without a gate, the label lets the next one find the connections that have passed. Mail for
@@ -367,13 +442,7 @@ static bool write_direct_hold_table(FILE *out) {
         (void)fprintf(out, "chain lead { ct label set %d; }; ", LABEL_CHOSEN);
     } else {
         write_copy_detection_rules(out);
-        (void)fprintf(out,
-                      "chain lead { ct label %d accept; " ACCEPT_IF_COPY
-                      "ct state invalid,untracked drop; ct label set %d; }; "
-                      "chain unseen { type filter hook postrouting priority 2000000002; "
-                      "ct label %d accept; ct label %d " MATCH_SYN "drop; }; ",
-                      /* lead: */ LABEL_CHOSEN, LABEL_CHOSEN,
-                      /* unseen: */ LABEL_ADMITTED, LABEL_CHOSEN);
+        write_direct_holding_chains(out);
     }
     return write_direct_match_rules(out, AFTER_GATE);
 }
@@ -381,16 +450,25 @@ static bool write_direct_hold_table(FILE *out) {
 /* The log gets the DNS answers that this host receives, and those that it gives to containers. */
 static void write_dns_log_rules(FILE *out, int group) {
     (void)fprintf(out,
-                  "chain answer { meta l4proto udp log group %d; meta l4proto tcp log group %d; }; "
-                  "chain own_answer { ",
+                  "chain answer { meta l4proto udp log group %d; meta l4proto tcp log group %d; "
+                  "}; " BEGIN_CHAIN("own_answer"),
                   group, group);
     write_container_rules(out, "oif", "goto answer");
-    (void)fputs("}; chain answers { type filter hook prerouting priority 0; "
+    (void)fputs(END_CHAIN /* of own_answer */
+                "chain answers { type filter hook prerouting priority 0; "
                 "th sport 53 ct direction reply goto answer; }; "
                 "chain own_answers { type filter hook output priority 0; "
                 "th sport 53 ct direction reply goto own_answer; }; ",
                 out);
 }
+
+/* Each of these two creates its table if that is missing, so that it can be flushed, and then
+ * opens the table for the new rules. */
+#define BEGIN_GATE_TABLE                                                                           \
+    "table " GATE_TABLE " { flags owner; }; flush table " GATE_TABLE "; table " GATE_TABLE         \
+    " { flags owner; "
+#define BEGIN_HOLD_TABLE "table " HOLD_TABLE "; flush table " HOLD_TABLE "; table " HOLD_TABLE " { "
+#define END_TABLE "}"
 
 char *nft_rules_write_commands(void) {
     char *text = NULL;
@@ -402,18 +480,15 @@ char *nft_rules_write_commands(void) {
     }
 
     host_networks_read();
-    (void)fputs("table " GATE_TABLE " { flags owner; }; flush table " GATE_TABLE
-                "; table " GATE_TABLE " { flags owner; ",
-                out);
+    (void)fputs(BEGIN_GATE_TABLE, out);
     bool ok = settings.relay ? write_relay_mode_table(out) : write_direct_mode_table(out);
     write_dns_log_rules(out, (int)settings.listen);
 
-    (void)fputs("}; table " HOLD_TABLE "; flush table " HOLD_TABLE "; table " HOLD_TABLE " { ",
-                out);
+    (void)fputs(END_TABLE "; " BEGIN_HOLD_TABLE, out);
     if (ok) {
         ok = settings.relay ? write_relay_hold_table(out) : write_direct_hold_table(out);
     }
-    (void)fputs(settings.holds ? "}; flush set " HOLD_TABLE " copied" : "}", out);
+    (void)fputs(settings.holds ? END_TABLE "; flush set " HOLD_TABLE " copied" : END_TABLE, out);
 
     if (fclose(out) != 0 || !ok) {
         free(text);

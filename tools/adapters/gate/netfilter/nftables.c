@@ -5,7 +5,16 @@
  * table slotshare_gate, so nobody else can change that table, and the kernel removes it when the
  * gate ends in any way. The table slotshare_hold has no owner, because it must outlive the gate.
  * Others can change or remove it, so this file compares a hash of its rules, and loads them
- * again if needed. */
+ * again if needed.
+ *
+ * The child is in one of three states:
+ *   not started  `nft_fd` is -1. The next command starts nft.
+ *   started      `nft_fd` is open. If nft has died, or could not be executed, commands get no
+ *                answer until firewall_update() sees the hang-up, and returns to "not started".
+ *   stopped      firewall_keep_only_hold_table() has closed `nft_fd`. This state is final: the
+ *                process then exits or executes itself, and must not run another command.
+ *
+ * The gate does not recover from a load that fails in firewall_update(), but ends. */
 #include <arpa/inet.h>
 #include <errno.h>
 #include <linux/netfilter.h>
@@ -29,8 +38,10 @@
 enum { ERROR_BYTES = 200 };
 
 static int nft_fd = -1; /* connected to the input and output of `nft -i` */
-static pid_t nft_pid;
+static pid_t nft_pid;   /* the last nft that was started; 0: none */
 
+/* Start nft with a socket as its input and output. `nft_fd` is set even if nft cannot be executed.
+ * @return false, after a message */
 static bool start_nft(void) {
     static char *const arguments[] = {"nft", "-i", NULL};
     static char *const environment[] = {"HOME=/nonexistent", NULL}; /* for its history */
@@ -57,9 +68,26 @@ static bool start_nft(void) {
     return error == 0;
 }
 
+/* Append a byte to a line of this length, and return the new length. A long line is cut. */
+static size_t append_to_line(char line[ERROR_BYTES], size_t length, char byte) {
+    line[length] = byte;
+    return length + 1 < ERROR_BYTES ? length + 1 : length;
+}
+
+/* Examine a line of nft's answer, and keep the first error in `error`. Return whether it is the
+ * last line, the output of `describe meta mark`. */
+static bool take_answer_line(const char line[ERROR_BYTES], char error[ERROR_BYTES]) {
+    if (error[0] == '\0' && strstr(line, "Error: ") != NULL) {
+        memcpy(error, line, ERROR_BYTES);
+        return false;
+    }
+    return strstr(line, "meta expression") != NULL;
+}
+
 /* Run a line of commands, all or none. nft prints nothing on success, so a harmless command
  * follows, whose output marks the end of the answer. Return false, with nft's first error in
- * `error`, which is empty if nft did not answer. */
+ * `error`, which is empty if nft did not answer. An answer that comes too late stays unread, and
+ * would be taken for that of the next command. */
 static bool try_nft_commands(const char *commands, char error[ERROR_BYTES]) {
     enum { ANSWER_MS = 60000 };
     static const char end_command[] = "\ndescribe meta mark\n";
@@ -75,17 +103,12 @@ static bool try_nft_commands(const char *commands, char error[ERROR_BYTES]) {
            read(nft_fd, &byte, 1) == 1) {
         line[length] = '\0';
         if (byte != '\n') {
-            line[length] = byte;
-            if (length + 1 < sizeof line) { /* a longer line is cut */
-                length++;
-            }
+            length = append_to_line(line, length, byte);
             continue;
         }
 
         length = 0;
-        if (error[0] == '\0' && strstr(line, "Error: ") != NULL) {
-            memcpy(error, line, sizeof line);
-        } else if (strstr(line, "meta expression") != NULL) { /* the output of `end_command` */
+        if (take_answer_line(line, error)) {
             if (error[0] == '\0') {
                 return true;
             }
@@ -105,12 +128,19 @@ static bool run_nft(const char *commands, int tries) {
         return false;
     }
 
-    do {
+    for (;;) {
         if (try_nft_commands(commands, error)) {
             return true;
         }
+
         tries--;
-    } while (tries > 0 && error[0] != '\0' && poll(NULL, 0, PAUSE_MS) == 0);
+        if (tries <= 0 || error[0] == '\0') { /* without an answer, another try is useless */
+            break;
+        }
+        if (poll(NULL, 0, PAUSE_MS) != 0) { /* sleep, and give up if that is interrupted */
+            break;
+        }
+    }
 
     service_warn(
         "cannot change the firewall: nft: %s; the gate needs root or CAP_NET_ADMIN, nftables "
@@ -121,9 +151,9 @@ static bool run_nft(const char *commands, int tries) {
 
 /* ---- loading the tables ---- */
 
-static char *loaded_commands; /* the commands that were run last */
-static uint64_t loaded_hash;  /* of the rules that they have put into slotshare_hold */
-static bool is_loaded;
+static char *last_commands;  /* the commands of the last load, even if that has failed */
+static uint64_t loaded_hash; /* of the rules in slotshare_hold after the last successful load */
+static bool is_loaded;       /* some load of this process has succeeded */
 
 bool firewall_check_settings(void) {
     char *text = nft_rules_write_commands();
@@ -157,8 +187,9 @@ static uint64_t hash_hold_rules(const char *chain) {
     return netlink_dump(request, add_rule_to_hash, &hash) ? hash : HASH_UNREADABLE;
 }
 
+/* Run `last_commands`, and note the rules that result. @return false, after a message */
 static bool load_tables(int tries) {
-    if (!run_nft(loaded_commands, tries)) {
+    if (!run_nft(last_commands, tries)) {
         return false;
     }
     nft_rules_mark_hold_table_as_original();
@@ -173,31 +204,41 @@ static void reap_ended_nft(void) {
     nft_fd = -1;
 }
 
-/* Are these the commands that were run last, and has nobody changed their rules since? */
+/* Are these the commands that were run last, and has nobody changed their rules since? If the
+ * rules could be read neither then nor now, they count as unchanged. */
 static bool rules_are_current(const char *commands) {
-    if (nft_fd < 0 || loaded_commands == NULL) {
+    if (nft_fd < 0 || last_commands == NULL) {
         return false;
     }
-    return strcmp(commands, loaded_commands) == 0 &&
+    return strcmp(commands, last_commands) == 0 &&
            hash_hold_rules(/* chain = */ NULL) == loaded_hash;
 }
 
-/* nft keeps each command in its history for ever, so load the rules only if they have changed. */
+/* Leave the rules as they are, and free the commands that are not needed. Return whether
+ * slotshare_gate is still in force, which it is only as long as its nft runs. */
+static bool keep_loaded_rules(char *unused_commands) {
+    free(unused_commands);
+    nft_rules_mark_hold_table_as_original();
+    return nft_fd >= 0;
+}
+
 bool firewall_update(void) {
     enum { FIRST_TRIES = 10 };
-    char *text = nft_rules_write_commands();
+    char *commands = nft_rules_write_commands();
+
+    /* No events are requested, so poll() reports only that nft has closed its socket. */
     if (nft_fd >= 0 && poll(&(struct pollfd){.fd = nft_fd}, 1, 0) > 0) {
         reap_ended_nft();
     }
 
-    if (text == NULL || rules_are_current(text)) {
-        free(text);
-        nft_rules_mark_hold_table_as_original();
-        return nft_fd >= 0; /* if a user is unknown now, the rules stay */
+    /* Keep the rules if no commands can be written, for example because a user is unknown now. Also
+     * keep them if they are current, because nft stores each command in its history for ever. */
+    if (commands == NULL || rules_are_current(commands)) {
+        return keep_loaded_rules(commands);
     }
 
-    free(loaded_commands);
-    loaded_commands = text;
+    free(last_commands);
+    last_commands = commands;
     const bool ok = load_tables(is_loaded ? 1 : FIRST_TRIES);
     if (ok) {
         is_loaded = true;
@@ -226,7 +267,7 @@ void firewall_hold_new_connections(void) {
     (void)run_nft("insert rule " GATE_TABLE " lead drop", /* tries = */ 1);
 }
 
-/* End nft, so that the kernel removes the table that it owns. */
+/* End nft, so that the kernel removes the table that it owns. No command may follow. */
 void firewall_keep_only_hold_table(void) {
     (void)close(nft_fd);
     if (nft_pid > 0) {
