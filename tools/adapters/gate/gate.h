@@ -165,7 +165,7 @@ void status_note_uncounted_messages(const struct slotshare_limit *limit, bool is
 /** Note that a SYN was dropped because conntrack does not follow it. */
 void status_note_untracked_syn(void);
 
-/** Forget old notes of both kinds. Call this often. */
+/** Forget old notes of both kinds, and update the warning in the status file. Call this often. */
 void status_expire_old_notes(void);
 
 /* ---- interfaces and routes (host_networks.c) ---- */
@@ -227,6 +227,8 @@ bool firewall_upkeep_start(void);
 
 /** Has it ended, after a message, because it cannot load the rules? */
 bool firewall_upkeep_has_failed(void);
+
+/** End the thread, and wait for it. Call this only after a successful start. */
 void firewall_upkeep_stop(void);
 
 /* ---- names (reverse_names.c) ---- */

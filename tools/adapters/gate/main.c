@@ -2,9 +2,13 @@
 /* slotshare-gate (gate.h): its command line, its start and stop, and the main loop.
  *
  * The process can end in three ways:
- *   switched off  After SIGTERM or SIGINT, it removes its firewall rules and files, and mail
- * passes. to restart    After SIGHUP, or if another version needs a new segment, it executes itself
- * again, or exits with EX_TEMPFAIL so that it is started again. killed        It cleans nothing up.
+ *
+ * - Switched off: after SIGTERM or SIGINT, it removes its firewall rules and files, and mail
+ *   passes.
+ * - To restart: after SIGHUP, or if another version needs a new segment, it executes itself again,
+ *   or exits with EX_TEMPFAIL so that it is started again.
+ * - Killed: it cleans nothing up.
+ *
  * In the last two cases, some rules stay. With --if-ended wait, they hold new connections until
  * the next gate runs. The status file shows the next gate how the previous one has ended. */
 #include <arpa/inet.h>
@@ -426,7 +430,7 @@ int main(int argc, char **argv) {
     const int status = read_settings(argc, argv);
     gate_report_read(settings.segment, &previous);
     const bool was_holding = previous.state == GATE_ENDED_WAITS && !settings.off;
-    if (status >= 0) {
+    if (status >= 0) { /* an exit status, and not KEEP_RUNNING */
         if (status == EX_USAGE && was_holding) {
             return await_stop(status);
         }

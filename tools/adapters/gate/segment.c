@@ -96,6 +96,7 @@ void gate_segment_hand_over(void) {
     gate_segment.handle = NULL;
 }
 
+/* The result is false only if the gate must start again. Without a segment, it keeps running. */
 bool gate_segment_maintain(void) {
     const int64_t now = clock_ms();
     struct slotshare_segment_stat stat;
@@ -116,6 +117,7 @@ bool gate_segment_maintain(void) {
     const int result = slotshare_stat_segment(gate_segment.handle, &stat);
     gate_segment_note_result(result);
     if (result == SLOTSHARE_OK) {
+        /* The sum changes with each load of the limits, and with each new segment. */
         segment_facts = (struct segment_facts){.rules = stat.incarnation + stat.rules,
                                                .is_clustered = stat.clustered != 0};
         reverse_names_refresh();

@@ -22,7 +22,7 @@ struct recipient_counts {
 };
 
 /** Count one recipient. Another process means another delivery, which counts from 0 again.
- * @param message, domain NULL: "" */
+ * @param message, domain  can be NULL, which is another key than "" */
 void recipient_count_add(struct recipient_counts *counts, const char *message, const char *domain,
                          pid_t process);
 

@@ -5,7 +5,10 @@
  * The refusals are in a ring that processes can share without a lock. A writer claims a row by
  * incrementing `count`, clears the row's field `message`, fills the row, and sets that field last.
  * So a row is valid while `message` is not 0 and its time has not expired. Messages and recipients
- * are stored only as hashes. */
+ * are stored only as hashes.
+ *
+ * A reader gets a pointer into the ring, and no copy. If the ring wraps around meanwhile, another
+ * process can overwrite that row while it is read. */
 #include "tools/adapters/lib/refused_hosts.h"
 
 #include <stdbool.h>

@@ -34,7 +34,8 @@ struct refusal *refused_hosts_find_awaited(struct refusals *table, const char *m
                                            const char *recipient);
 
 /** Add a refusal. If the recipient's mail waits for no host yet, it waits for this one.
- * @param message, recipient, host  can be NULL; without a message, nothing is stored
+ * @param message, recipient, host  can be NULL; without a message, the refusal takes a row, but
+ *                                  is never found
  * @param seconds  until the refusal expires */
 void refused_hosts_record(struct refusals *table, const char *message, const char *recipient,
                           const char *host, int seconds);

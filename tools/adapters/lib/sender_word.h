@@ -5,7 +5,7 @@
 #include <slotshare/slotshare.h>
 
 /**
- * Join a binding and such a word.
+ * Join a binding and such a word. The sender is cut after 1023 bytes, and \x00 becomes a space.
  * @param word  NULL: there is no sender
  * @param buffer  for the result
  * @return the identity for struct slotshare_connection; `binding` if there is no sender, or if the

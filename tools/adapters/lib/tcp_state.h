@@ -3,7 +3,8 @@
 /**
  * Find out if a TCP connection is still open at this end. This asks the kernel (sock_diag), so any
  * process may have the socket, even several. It needs no privileges, and covers this process's
- * network namespace. Thread-safe.
+ * network namespace. Only process_has_connection_to() looks at this process's own descriptors
+ * instead. Thread-safe.
  */
 #include <stdbool.h>
 

@@ -4,7 +4,8 @@
  *
  * A table maps each descriptor to its struct connection, which copies of a descriptor share. The
  * mutex guards changes of the table, and the search of other threads' connections. A thread reads
- * the entry of a descriptor that it is using without the mutex.
+ * the entry of a descriptor that it is using without the mutex. connections_share_with_child(),
+ * which runs before fork(), does not take the mutex either.
  *
  * A slot normally belongs to a descriptor of its own, held.keep, which a child process inherits
  * with the connection. Only if that could not be made does the handle held.handle hold the slot. */

@@ -59,9 +59,11 @@ void ending_accept_edited_packet(const struct flow *flow, struct ticket *ticket,
                                         .data = edited->bytes + edited->data_at + offset,
                                         .size = size};
 
-        void (*const forge)(const struct flow *, struct tcp_fields) =
-            is_reply ? forge_packet_to_program : forge_packet_to_receiver;
-        forge(flow, part);
+        if (is_reply) {
+            forge_packet_to_program(flow, part);
+        } else {
+            forge_packet_to_receiver(flow, part);
+        }
         offset += size;
     } while (offset < edited->data_size);
 }
@@ -103,7 +105,8 @@ static void send_fin(const struct flow *flow) {
                                                        .ack = flow->wire->received});
 }
 
-/* The log shows only packets with PSH, so ask a local socket whether it has more to send. */
+/* Of the data, the packet log (packet_log.h) shows only packets with PSH, so ask a local socket
+ * whether it has more to send. */
 bool ending_half_close(struct flow *flow, const char *reason) {
     struct local_socket socket;
     if (local_socket_query(&flow->path, &socket) && socket.unacked > 0) {

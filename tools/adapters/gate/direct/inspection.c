@@ -138,6 +138,8 @@ static void forward_admitted_smtp_commands(struct flow *flow) {
         flow_store_write(flow);
     }
 
+    /* A verdict clears the ticket. So after one for a shortened packet, the second call only frees
+     * the held copy. */
     if (is_shortened) {
         ending_accept_edited_packet(flow, &wire->held.ticket, packet, /* is_reply = */ false);
     }

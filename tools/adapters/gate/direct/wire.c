@@ -75,6 +75,8 @@ void wire_hold_packet(struct flow *flow, const struct queued *queued) {
 
 void wire_accept_held_packet(struct flow *flow, bool is_edited) {
     packet_queue_accept(&flow->wire->held.ticket, is_edited ? &flow->wire->held.packet : NULL);
+
+    /* The verdict has cleared the ticket, so this only frees the copy of the packet. */
     wire_drop_held_packet(flow);
 }
 

@@ -59,6 +59,7 @@ int counting_admit_smtp_command(struct flow *flow, const struct smtp_tracker *sm
     return SLOTSHARE_OK;
 }
 
+/* The reason that is returned can be in a static buffer, which the next call overwrites. */
 const char *counting_delay_smtp_command(struct flow *flow, const struct smtp_tracker *smtp,
                                         int result) {
     static char reason[256];

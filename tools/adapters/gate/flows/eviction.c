@@ -87,7 +87,7 @@ static bool evict_idle_flow(struct flow *flow) {
 
 /* Update `flow->excess_at`, and return the time until the connection must be closed, in ms, or
  * INT64_MAX if it has no deadline. */
-static int64_t check_excess(struct flow *flow, int64_t now) {
+static int64_t update_excess_and_get_ms_left(struct flow *flow, int64_t now) {
     uint64_t deadline = UINT64_MAX;
 
     if (gate_segment.result != SLOTSHARE_OK) {
@@ -113,7 +113,7 @@ static int64_t check_excess(struct flow *flow, int64_t now) {
 
 /* The nearer the deadline is, the less the gate waits for a good moment to close. */
 static void close_if_share_was_lost(struct flow *flow, int64_t now) {
-    const int64_t left_ms = check_excess(flow, now);
+    const int64_t left_ms = update_excess_and_get_ms_left(flow, now);
     const bool is_wanted = flow->excess_at != 0 && now - flow->excess_at >= urgent_after_ms();
     const bool is_quiet =
         smtp_phase_of_flow(flow, now) != SMTP_BUSY && now - flow->active_at >= CHECK_MS;

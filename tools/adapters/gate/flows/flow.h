@@ -53,7 +53,9 @@
 #include "tools/adapters/gate/netfilter/packet_queue.h"
 #include "tools/adapters/lib/service/booking.h"
 
-/** The values up to FLOW_CUT are stored, and so are those of the claim. */
+/** The values up to FLOW_CUT are stored, and so are those of the claim. The order matters, too: a
+ * new flow is zero and so FLOW_WAITING, the stages up to FLOW_CONNECTING have no connection yet,
+ * and those from FLOW_PARKED on hold nothing. */
 enum flow_stage {
     FLOW_WAITING,    /**< it has no slot yet, so the receiver knows nothing of it */
     FLOW_CONNECTING, /**< a SYN may leave, and has no answer yet */
@@ -66,6 +68,7 @@ enum flow_stage {
     FLOW_GONE      /**< the next sweep frees it */
 };
 
+/** A claim above CLAIM_QUEUED lets the flow connect. */
 enum flow_claim {
     CLAIM_MISSING,  /**< it needs a slot, and has not asked, or could not */
     CLAIM_QUEUED,   /**< it waits in the library's queue */

@@ -9,7 +9,8 @@
 #include "shm/system/sock_diag.h"
 #include "tools/adapters/gate/flows/flow.h"
 
-/* The kernel answers queries. Without its module tcp_diag, every socket would seem to be gone. */
+/* Whether the kernel answers queries. Without its module tcp_diag, every socket would seem to be
+ * gone. */
 static bool sees_sockets;
 
 static bool store_socket_info(const struct inet_diag_msg *found, void *arg) {

@@ -262,8 +262,7 @@ static bool are_same_names(const struct names *a, const struct names *b) {
 bool reverse_names_choose(struct flow *flow) {
     enum { NAMES_PER_CACHE = 16, PATIENCE_MS = 5000 };
     const struct sockaddr *to = &flow->path.tuple.to.any;
-    /* Room for the three caches, for other domains of the received_count hosts, and for the
-     * address. */
+    /* Room for the three caches, for other domains of the hosts, and for the address. */
     struct names candidates[4 * NAMES_PER_CACHE + 1];
 
     /* Wait only for new limits. Otherwise a slow DNS would stall other mail each minute. */

@@ -48,7 +48,7 @@ bool conntrack_has_zones(void);
 
 /* A tuple names an entry only together with the zone of its direction. The default zone is 0. */
 
-/** @return false: there is no such entry */
+/** @return false: there is no such entry, or the kernel could not be asked */
 bool conntrack_find(const struct tuple *tuple, uint16_t zone, struct tracked *out);
 
 /** Replace the gate's labels of an entry, and keep those of others. */

@@ -276,8 +276,8 @@ size_t packet_build(uint8_t out[PACKET_BUILT_MAX], const struct tuple *tuple, ui
 
     memset(out, 0, tcp_at + TCP_SIZE);
     if (v4) {
-        out[0] =
-            (4 << 4) | (V4_SIZE / WORD_BYTES); /* the version, and the header's length in words */
+        /* The first byte has the version, and the header's length in words. */
+        out[0] = (4 << 4) | (V4_SIZE / WORD_BYTES);
         out[V4_TTL] = FORGED_TTL;
         out[V4_PROTOCOL] = IPPROTO_TCP;
     } else {
@@ -294,8 +294,8 @@ size_t packet_build(uint8_t out[PACKET_BUILT_MAX], const struct tuple *tuple, ui
     put16(tcp + sizeof(in_port_t), ip_port(&tuple->to.any));
     put32(tcp + TCP_SEQ, fields->seq);
     put32(tcp + TCP_ACK, fields->ack);
-    tcp[TCP_OFFSET] = (TCP_SIZE / WORD_BYTES)
-                      << 4; /* the header's length, in the upper four bits */
+    /* The header's length is in the upper four bits. */
+    tcp[TCP_OFFSET] = (TCP_SIZE / WORD_BYTES) << 4;
     tcp[TCP_FLAGS] = fields->flags;
     put16(tcp + TCP_WINDOW, FORGED_WINDOW);
     memcpy(tcp + TCP_URGENT, &note, sizeof note);

@@ -13,8 +13,10 @@
 #include <stddef.h>
 
 /* The sum of all reservations for each limit, in a bucket that the hash of its name selects. A
- * collision only makes a message wait until another one has been counted. */
+ * collision can make a message wait until another one has been counted. It can also make a booking
+ * seem to cover a limit that it does not: see booking_covers_limit(). */
 enum { BUCKETS = 8192 };
+_Static_assert(BUCKETS - 1 <= UINT16_MAX, "struct booked stores a bucket in 16 bits");
 static int64_t reserved_sums[BUCKETS];
 
 static int64_t reserved_bookings; /* the number of bookings that are reserved */

@@ -32,7 +32,8 @@ struct event_clock {
     int (*wait)(int epoll, struct epoll_event *event, int timeout_ms);
 };
 
-/** Replace clock_ms() and epoll_wait(), before events_open(). */
+/** Replace clock_ms() and the epoll_wait() that can sleep, before events_open(). Further events
+ * of the same batch come from the real epoll_wait(), with a time-out of 0. */
 void events_use_clock(const struct event_clock *clock);
 
 /** Create the loop. @return false, and errno */

@@ -24,5 +24,6 @@ void service_end_warning(const char *prefix);
  * reports that the cause is gone. */
 void service_recent_warning(char out[SERVICE_WARNING_BYTES]);
 
-/** Allow as many descriptors as possible, because the usual limit is 1024. @return their number */
+/** Allow as many descriptors as possible, because the usual limit is 1024.
+ * @return the hard limit, even if raising the soft one has failed; 0: it is unknown */
 uint64_t service_raise_fd_limit(void);

@@ -7,8 +7,10 @@
  *
  *   state      handle   result          next state
  *   closed     NULL     why it failed   serving, when the segment can be opened
+ *                                       retiring, when opening fails half-way while `uses` > 0
  *   serving    set      SLOTSHARE_OK    retiring, when a call or a check finds it obsolete
  *   retiring   set      why             closed, when the service calls supervisor_close()
+ *                                       serving, with `resumes`, when no new segment is needed
  *
  * The service decides when to close, because only it knows what becomes of its connections.
  */
