@@ -81,12 +81,17 @@ static const struct bound *find_exhausted_rate_limit(const struct route *route) 
     return NULL;
 }
 
-const struct bound *rates_reserve_for_message(struct job *job, struct route *route) {
-    /* If the next MX host gets no attempt, a refund would let the sender try a further message. */
+/* If a receiver has deferred the job's message, its sender's quota gets the refund only when the
+ * message is tried again (receipt.h). Going on to the next MX host is such a try, unless a pause or
+ * a closed limit prevents it. A refund would then let the sender try a further message. */
+static void refund_sender_before_next_host(const struct job *job, const struct route *route) {
     if (job->was_put_off && !route->is_paused && limits_find_closed(&route->limits) == NULL) {
         receipts_note_retry(segment.handle, job_mail_id(job));
     }
+}
 
+const struct bound *rates_reserve_for_message(struct job *job, struct route *route) {
+    refund_sender_before_next_host(job, route);
     if (!route_has_message_rate_limit(route)) {
         return NULL;
     }
@@ -123,9 +128,25 @@ void rates_register_demand(struct job *job, const struct route *route, const str
 
 /* ---- counting ---- */
 
+/* A session sends the request "send" in up to three phases, in this order. If the route has a quota
+ * and the shim can ask before the content, the first phase sets job->owes_quota. The quotas are
+ * then left out of the first two phases, and are counted in the third. */
+enum phase {
+    PHASE_MESSAGE,    /* before MAIL: count the message and its known recipients */
+    PHASE_RECIPIENTS, /* before a further RCPT: count only the recipients that are new */
+    PHASE_CONTENT     /* before the content: count the accepted recipients, if quotas are owed */
+};
+
+static enum phase phase_of_request(const struct job *job) {
+    if (job->request.stage == STAGE_ACCEPTED) {
+        return PHASE_CONTENT;
+    }
+    return job->counted == 0 ? PHASE_MESSAGE : PHASE_RECIPIENTS;
+}
+
 /* Answer "send" with a permission, and release what is no longer needed of the reservation. */
 static void allow_message(struct job *job) {
-    if (job->request.stage == STAGE_ACCEPTED) {
+    if (phase_of_request(job) == PHASE_CONTENT) {
         job->owes_quota = false;
         booking_cancel(&job->booking);
         job_send_verdict(job, VERDICT_GO, "");
@@ -165,25 +186,33 @@ bool rates_refuse_oversized_message(struct job *job, const struct route *route,
 /* Return the recipients that this request has to count. */
 static unsigned uncounted_recipients(const struct job *job) {
     const unsigned total_recipients = job->request.recipients;
-    if (job->request.stage == STAGE_ACCEPTED) {
+    if (phase_of_request(job) == PHASE_CONTENT) {
         return job->owes_quota ? total_recipients : 0;
     }
     return total_recipients - MIN(total_recipients, job->counted);
 }
 
+/* Is this limit without capacity, or does an older job wait for it? */
+static bool is_exhausted_or_blocked(const struct bound *bound) {
+    return !bound->admits || rate_limit_is_blocked(bound->id);
+}
+
 static bool limit_holds_back_request(const struct job *job, const struct bound *bound) {
+    const enum phase phase = phase_of_request(job);
+
     /* The content has its reservation, so it waits for no other job. */
-    if (job->request.stage == STAGE_ACCEPTED) {
+    if (phase == PHASE_CONTENT) {
         return bound_counts_accepted(bound) && !bound->admits;
     }
-    if (job->counted > 0 && job->owes_quota && bound_counts_accepted(bound)) {
-        return false;
+    if (phase == PHASE_MESSAGE) {
+        return bound_counts_messages(bound) && is_exhausted_or_blocked(bound);
     }
 
-    /* Further recipients of a counted message need capacity only in limits for recipients. */
-    const bool applies =
-        job->counted == 0 ? bound_counts_messages(bound) : bound->unit == SLOTSHARE_UNIT_RECIPIENTS;
-    return applies && (!bound->admits || rate_limit_is_blocked(bound->id));
+    /* Further recipients need capacity only in limits for recipients, and not in an owed quota. */
+    if (job->owes_quota && bound_counts_accepted(bound)) {
+        return false;
+    }
+    return bound->unit == SLOTSHARE_UNIT_RECIPIENTS && is_exhausted_or_blocked(bound);
 }
 
 /* Return the first limit that holds back the job's request "send"; NULL: none. */
@@ -197,17 +226,22 @@ static const struct bound *find_limit_holding_back(const struct job *job,
     return NULL;
 }
 
-/* Count the uncounted recipients of the request, in the limits that apply at its stage.
- * @return the result of slotshare_count() */
-static int count_message(const struct job *job, const struct route *route) {
-    enum slotshare_counting what =
-        job->counted == 0 ? SLOTSHARE_COUNT_MESSAGE : SLOTSHARE_COUNT_RECIPIENTS;
-    if (job->request.stage == STAGE_ACCEPTED) {
-        what = SLOTSHARE_COUNT_MESSAGE | SLOTSHARE_COUNT_ACCEPTED;
-    } else if (job->owes_quota) {
-        what |= SLOTSHARE_COUNT_ATTEMPT;
+/* Return what the library has to count in the phase of the job's request. */
+static enum slotshare_counting counting_of_request(const struct job *job) {
+    const enum phase phase = phase_of_request(job);
+    if (phase == PHASE_CONTENT) {
+        return SLOTSHARE_COUNT_MESSAGE | SLOTSHARE_COUNT_ACCEPTED;
     }
 
+    const enum slotshare_counting what =
+        phase == PHASE_MESSAGE ? SLOTSHARE_COUNT_MESSAGE : SLOTSHARE_COUNT_RECIPIENTS;
+    return job->owes_quota ? what | SLOTSHARE_COUNT_ATTEMPT : what;
+}
+
+/* Count the uncounted recipients of the request, in the limits that apply in its phase.
+ * @return the result of slotshare_count() */
+static int count_message(const struct job *job, const struct route *route) {
+    const enum slotshare_counting what = counting_of_request(job);
     const struct slotshare_connection names = route_connection_names(route);
     return slotshare_count(segment.handle, &names, uncounted_recipients(job), what, NULL);
 }
@@ -215,7 +249,7 @@ static int count_message(const struct job *job, const struct route *route) {
 /* As count_message(), when a limit is expected to refuse. A quota counts only the content, but
  * an exhausted one keeps the transaction from beginning, so it is asked first. */
 static int ask_exhausted_limit(const struct job *job, const struct route *route) {
-    if (job->counted == 0 && job->owes_quota) {
+    if (job->counted == 0 && job->owes_quota) { /* this is true only in PHASE_MESSAGE */
         const struct slotshare_connection names = route_connection_names(route);
         const int result = slotshare_private_check_message(
             segment.handle, &names, uncounted_recipients(job), SLOTSHARE_COUNT_ACCEPTED);
@@ -256,18 +290,19 @@ static void wait_in_session_or_refuse(struct job *job, const struct route *route
     }
 }
 
-/* Ask the library to count the request.
- * @param shows_demand  a limit is exhausted, so the call only serves to show the demand
- * @param was_rated     the route had a rate limit for messages before its last snapshot
+/* Make one call of the library for the request.
+ * @param exhausted  the limit that is expected to refuse, so that the call shows the demand to the
+ *                   bridge; NULL: the call is expected to count the request
+ * @param was_rated  the route had a rate limit for messages before its last snapshot
  * @return true: the message may go on */
-static bool try_to_count(struct job *job, const struct route *route, bool shows_demand,
-                         bool was_rated) {
+static bool count_or_show_demand(struct job *job, const struct route *route,
+                                 const struct bound *exhausted, bool was_rated) {
     job->next_try = now + DEMAND_EVERY_MS;
-    const int result = segment_note_result(shows_demand ? ask_exhausted_limit(job, route)
-                                                        : count_message(job, route));
+    const int result = segment_note_result(exhausted != NULL ? ask_exhausted_limit(job, route)
+                                                             : count_message(job, route));
 
     if (result == SLOTSHARE_OK) {
-        if (job->request.stage == STAGE_ACCEPTED) {
+        if (phase_of_request(job) == PHASE_CONTENT) {
             receipt_open(&job->receipt, segment.handle);
         }
         return true;
@@ -275,6 +310,29 @@ static bool try_to_count(struct job *job, const struct route *route, bool shows_
 
     /* An error of the library does not stop a message that has no rate limit. */
     return result < 0 && !was_rated && !route_has_message_rate_limit(route);
+}
+
+/* Only the first job that waits for a limit shows its demand, and only every DEMAND_EVERY_MS. */
+static bool is_due_to_show_demand(const struct job *job, const struct bound *exhausted) {
+    return !rate_limit_is_blocked(exhausted->id) && now >= job->next_try;
+}
+
+/* Give the connection's route the sender and domain of the job's message, and take a new snapshot.
+ * A pace for those names can have begun since the connection did. */
+static void refresh_route_for_message(struct connection *connection, const struct job *job) {
+    struct route *route = &connection->route;
+
+    (void)snprintf(route->sender, sizeof route->sender, "%s", job_sender(job));
+    memcpy(route->domain, connection->last_domain, sizeof route->domain);
+    route_refresh_limits(route, uncounted_recipients(job), /* max_age_ms = */ 0);
+}
+
+/* Until a session has counted anything, decide whether its quotas wait for PHASE_CONTENT. They
+ * cannot with STAGE_ONLY, because that shim does not ask again before the content. */
+static void decide_when_quotas_count(struct job *job, const struct route *route) {
+    if (job->counted == 0) {
+        job->owes_quota = job->request.stage == STAGE_ATTEMPT && route->limits.has_quota;
+    }
 }
 
 void rates_try_to_admit_message(struct job *job) {
@@ -294,28 +352,18 @@ void rates_try_to_admit_message(struct job *job) {
     struct route *route = &connection->route;
     const bool was_rated = route_has_message_rate_limit(route);
     job->recipients = MAX(total_recipients, job->recipients);
-
-    /* A pace can have begun since the connection did. */
-    (void)snprintf(route->sender, sizeof route->sender, "%s", job_sender(job));
-    memcpy(route->domain, connection->last_domain, sizeof route->domain);
-    route_refresh_limits(route, uncounted_recipients(job), /* max_age_ms = */ 0);
+    refresh_route_for_message(connection, job);
 
     if (rates_refuse_oversized_message(job, route, total_recipients)) {
         return;
     }
-    if (job->counted == 0) {
-        job->owes_quota = job->request.stage == STAGE_ATTEMPT && route->limits.has_quota;
-    }
+    decide_when_quotas_count(job, route);
 
     const struct bound *exhausted = find_limit_holding_back(job, route);
-    /* A call that is expected to fail shows the demand to the bridge. */
-    const bool shows_demand =
-        exhausted != NULL && !rate_limit_is_blocked(exhausted->id) && now >= job->next_try;
-    if (exhausted == NULL || shows_demand) {
-        if (try_to_count(job, route, shows_demand, was_rated)) {
-            allow_message(job);
-            return;
-        }
+    const bool asks_library = exhausted == NULL || is_due_to_show_demand(job, exhausted);
+    if (asks_library && count_or_show_demand(job, route, exhausted, was_rated)) {
+        allow_message(job);
+        return;
     }
 
     wait_in_session_or_refuse(job, route, exhausted);

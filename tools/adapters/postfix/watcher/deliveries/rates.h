@@ -10,7 +10,9 @@
  * limits. */
 void rates_begin_scheduler_pass(void);
 
-/** Reserve capacity for the job's message. @return NULL: it has it; else the limit that lacks it */
+/** Reserve capacity for the job's message. If a receiver has deferred the message in this delivery,
+ * this first refunds the sender's quota for that attempt (receipt.h).
+ * @return NULL: the job has its capacity; else the limit that lacks it */
 const struct bound *rates_reserve_for_message(struct job *job, struct route *route);
 
 /** Note that the job waits for this limit, so that later jobs do not overtake it in this pass. The
