@@ -35,12 +35,39 @@ enum {
     MESSAGES_PER_SEARCH_MS = 50
 };
 
-/* The keys of the lines for mail that waits for something else than a limit or a next hop. All
- * other keys are hashes. */
-enum { LINE_UNLISTED = 1, LINE_DEFERRED_TRANSPORT, LINE_ERRORS };
+/* A line is found by a 64-bit key, which is one of these:
+ *
+ *     NO_LINE                          the mail waits for nothing
+ *     route_line_key()                 a limit
+ *     line_key_over_share()            a limit, of which the mail needs more than this host's share
+ *     next_hop_id()                    a next hop that fails
+ *     line_key_of_deferred_transport() a transport that defer_transports lists
+ *     LINE_UNLISTED                    a listing, which shows the message's other transports
+ *     line_key_of_error()              the end of an error of the library
+ *
+ * NO_LINE and the last two are small numbers. The others come from hashes, so a collision is
+ * unlikely. */
+enum { NO_LINE, LINE_UNLISTED, LINE_DEFERRED_TRANSPORT, LINE_ERRORS };
 
-/* Mail that exceeds this host's share of a limit waits under the key after that of the limit. */
-enum { OVER_SHARE_OFFSET = 1 };
+static uint64_t line_key_over_share(uint64_t key_of_limit) {
+    return key_of_limit + 1;
+}
+
+static uint64_t line_key_of_deferred_transport(const char *service) {
+    return table_key(LINE_DEFERRED_TRANSPORT, service);
+}
+
+/* The errors of the library are negative, so their keys follow LINE_ERRORS. */
+static uint64_t line_key_of_error(int error) {
+    return (uint64_t)(LINE_ERRORS - error);
+}
+
+/* The parts of a service's processes that retries may take, as divisors. */
+enum {
+    ALL_RETRIES_DIVISOR = 2, /* all retries together get half */
+    ANY_LINE_DIVISOR = 4,    /* any line may use the first quarter */
+    SMALL_LINE_DIVISOR = 8   /* beyond that, only a line whose retries take under an eighth */
+};
 
 enum { HAS_BEGUN = 0 }; /* in place of a time: the delivery of a retry has begun */
 
@@ -162,7 +189,7 @@ static unsigned count_retries_of_service(const char *service) {
 /* Retries may wait even if their service is crowded, so they get at most half of its processes. */
 static bool service_has_room(const char *service) {
     const unsigned count = count_retries_of_service(service);
-    return count == 0 || count < settings_find_service(service)->processes / 2;
+    return count == 0 || count < settings_find_service(service)->processes / ALL_RETRIES_DIVISOR;
 }
 
 /* ---- what one limit admits ---- */
@@ -258,10 +285,10 @@ static bool retry_fits_process_budget(const struct route *route, const struct bo
     if (bound_is_by_sender(bound) || ahead.count == 0) {
         return true;
     }
-    if (count_retries_of_service(route->service) < processes / 4) {
+    if (count_retries_of_service(route->service) < processes / ANY_LINE_DIVISOR) {
         return true;
     }
-    return ahead.count < bound->share && (unsigned)ahead.count < processes / 8;
+    return ahead.count < bound->share && (unsigned)ahead.count < processes / SMALL_LINE_DIVISOR;
 }
 
 /* ---- mail outside a line ---- */
@@ -313,39 +340,38 @@ static bool must_join_line(const struct destination *destination, uint64_t key,
     if (line == NULL || line_is_empty(line)) {
         return false;
     }
-    return destination->line == 0 || line_saves_capacity(line, bound);
+    return destination->line == NO_LINE || line_saves_capacity(line, bound);
 }
 
 /* ---- what keeps a message from its retry ---- */
 
 struct obstacle {
-    uint64_t line;             /* 0: there is none */
+    uint64_t line;             /* NO_LINE: there is no obstacle */
     const struct bound *bound; /* NULL: it is no limit */
     struct ahead ahead;
 };
 
 /* Return the line for a message that something else than a limit holds: defer_transports, an
- * error of the library, or a failing next hop. 0 means that none of these does. */
+ * error of the library, or a failing next hop. NO_LINE means that none of these does. */
 static uint64_t find_line_without_limit(const struct deferred *message, const struct route *route) {
     const uint64_t next_hop = next_hop_id(route->service, route->domain);
 
     /* A retry overrides defer_transports, for all recipients of the message. Only a listing shows
      * whether it has some on another transport. */
     if (settings_transport_is_deferred(route->service)) {
-        return table_key(LINE_DEFERRED_TRANSPORT, route->service);
+        return line_key_of_deferred_transport(route->service);
     }
     if (settings->defer_transports[0] != '\0' && !message->is_listed) {
         return LINE_UNLISTED;
     }
 
-    /* Each error of the library, which is negative, has a line of its own. */
     if (route->result != SLOTSHARE_OK && !segment_is_absent()) {
-        return (uint64_t)(LINE_ERRORS - route->result);
+        return line_key_of_error(route->result);
     }
-    return next_hops_is_paused(next_hop) ? next_hop : 0;
+    return next_hops_is_paused(next_hop) ? next_hop : NO_LINE;
 }
 
-/* Return the obstacle that this limit is to a message; its line is 0 if the limit admits a
+/* Return the obstacle that this limit is to a message; its line is NO_LINE if the limit admits a
  * retry. */
 static struct obstacle obstacle_at_limit(const struct place *place, const struct route *route,
                                          const struct bound *bound) {
@@ -367,7 +393,7 @@ static struct obstacle obstacle_at_limit(const struct place *place, const struct
 
     /* The share may never grow, so mail that exceeds it has a line of its own. */
     const bool exceeds_share = bound_cost_of_message(bound, recipients) > MAX(bound->share, 1);
-    return (struct obstacle){.line = exceeds_share ? line_key + OVER_SHARE_OFFSET : line_key,
+    return (struct obstacle){.line = exceeds_share ? line_key_over_share(line_key) : line_key,
                              .bound = bound,
                              .ahead = ahead};
 }
@@ -376,13 +402,14 @@ static struct obstacle obstacle_at_limit(const struct place *place, const struct
  * message stands. */
 static struct obstacle find_obstacle(const struct place *place, const struct route *route) {
     struct obstacle found = {.line = find_line_without_limit(place->message, route)};
-    if (found.line != 0) {
+    if (found.line != NO_LINE) {
         return found;
     }
 
     for (unsigned i = 0; i < route->limits.count; i++) {
         const struct obstacle next = obstacle_at_limit(place, route, &route->limits.bound[i]);
-        if (next.line != 0 && (found.line == 0 || found.line != place->destination->line)) {
+        if (next.line != NO_LINE &&
+            (found.line == NO_LINE || found.line != place->destination->line)) {
             found = next;
         }
     }
@@ -511,7 +538,8 @@ static const struct place *choose_newest(const struct place *oldest, struct rout
     const struct place *newest = lanes_newest_untried(oldest);
     refresh_route(newest, route);
 
-    if (newest->destination == oldest->destination && find_obstacle(newest, route).line != 0) {
+    if (newest->destination == oldest->destination &&
+        find_obstacle(newest, route).line != NO_LINE) {
         refresh_route(oldest, route);
         return oldest;
     }
@@ -519,49 +547,65 @@ static const struct place *choose_newest(const struct place *oldest, struct rout
 }
 
 static void move_to_line_of(struct destination *destination, struct obstacle obstacle) {
-    destination->passed_line = obstacle.bound != NULL ? destination->line : 0;
+    destination->passed_line = obstacle.bound != NULL ? destination->line : NO_LINE;
     destination->line = obstacle.line;
     lanes_update(destination);
 }
 
-/* Retry one message of the line, after moving those before it that wait for something else.
- * @param snapshots  counts the snapshots of this pass */
+/* Choose between a line's oldest message and its newest, and set `route` to that of the result.
+ * @param snapshots  grows by one for each choice, although choose_newest() takes up to two more */
+static const struct place *choose_message(const struct place *oldest, struct route *route,
+                                          unsigned *snapshots) {
+    refresh_route(oldest, route);
+    (*snapshots)++;
+
+    if (lets_newest_pass(oldest, route)) {
+        return choose_newest(oldest, route);
+    }
+    return oldest;
+}
+
+/* Retry the chosen message, and note whether it has passed the oldest, whose turn is next then. */
+static void retry_chosen_message(const struct place *chosen, const struct place *oldest,
+                                 const struct route *route) {
+    oldest->destination->was_passed = chosen != oldest;
+    start_retry(chosen->message, route);
+}
+
+/* Retry at most one message of the line. Messages before it are dropped if they are on their way
+ * already, and move to another line if they wait for something else.
+ * @param snapshots  counts the messages that this pass has looked at
+ * @return VISIT_SERVED: a retry has started, or the pass has reached SNAPSHOTS_MAX and ends;
+ *         VISIT_BUSY: no service has room, or retries are ahead; VISIT_FULL: the line must wait */
 static enum visit visit_line(struct line *line, unsigned *snapshots) {
     if (now - line->hold.at > ARRIVAL_MS) {
         line->hold = (struct hold){0}; /* it was kept only while retries could be on their way */
     }
 
     while (*snapshots < SNAPSHOTS_MAX) {
-        const struct place *place = line_next_place(line, service_has_room);
-        if (place == NULL) {
+        const struct place *oldest = line_next_place(line, service_has_room);
+        if (oldest == NULL) {
             return VISIT_BUSY;
         }
 
-        const struct place *oldest = place;
         struct route route;
-        refresh_route(place, &route);
-        (*snapshots)++;
-
-        if (lets_newest_pass(oldest, &route)) {
-            place = choose_newest(oldest, &route);
-        }
-        if (find_retry(place->message->keyed.key) != NULL) {
-            backlog_remove(place->message); /* a listing has shown it on its way */
+        const struct place *chosen = choose_message(oldest, &route, snapshots);
+        if (find_retry(chosen->message->keyed.key) != NULL) {
+            backlog_remove(chosen->message); /* a listing has shown it on its way */
             continue;
         }
 
-        const struct obstacle obstacle = find_obstacle(place, &route);
+        const struct obstacle obstacle = find_obstacle(chosen, &route);
         if (obstacle.line == line->keyed.key) {
-            return keep_waiting(line, &route, place->message->recipients, obstacle);
+            return keep_waiting(line, &route, chosen->message->recipients, obstacle);
         }
 
-        struct destination *destination = place->destination;
+        struct destination *destination = chosen->destination;
         lanes_end_turn(destination);
-        if (obstacle.line == 0) {
-            destination->passed_line = 0;
-            oldest->destination->was_passed = place != oldest;
-            start_retry(place->message, &route);
-            break;
+        if (obstacle.line == NO_LINE) {
+            destination->passed_line = NO_LINE;
+            retry_chosen_message(chosen, oldest, &route);
+            return VISIT_SERVED;
         }
         move_to_line_of(destination, obstacle);
     }
@@ -608,6 +652,11 @@ static bool can_start_retry(const struct deferred *message, const struct destina
     return find_retry(message->keyed.key) == NULL && service_has_room(destination->service);
 }
 
+/* This message cannot pass the larger one, so let the search look only at smaller ones. */
+static void look_only_at_smaller_than(const struct deferred *message, struct line *line) {
+    line->spare = (int)message->recipients - 1;
+}
+
 /* A quota may have room for a large message only tomorrow. So a smaller deferred message passes it,
  * as new mail does. */
 static void pass_larger_message(struct deferred *message) {
@@ -626,17 +675,25 @@ static void pass_larger_message(struct deferred *message) {
     const struct obstacle obstacle = find_obstacle(place, &route);
 
     const bool may_pass = !backlog_saves_capacity_of(&route);
-    if (obstacle.line == 0 && may_pass) {
-        start_retry(message, &route);
+
+    /* No limit refuses the message, but the capacity may be saved for a larger one. */
+    if (obstacle.line == NO_LINE) {
+        if (may_pass) {
+            start_retry(message, &route);
+        } else {
+            look_only_at_smaller_than(message, line);
+        }
         return;
     }
-    if (obstacle.line != 0 && (obstacle.bound == NULL || obstacle.bound->id != line->limit)) {
+
+    /* It waits for something else than the limit of its line. */
+    if (obstacle.bound == NULL || obstacle.bound->id != line->limit) {
         move_to_line_of(destination, obstacle);
         return;
     }
 
-    /* The line's own limit refuses this message too, so only smaller ones are worth a look. */
-    line->spare = (int)message->recipients - 1;
+    /* The line's own limit refuses this message too. */
+    look_only_at_smaller_than(message, line);
     if (may_pass && retry_needs_larger_share(obstacle.bound)) {
         request_larger_share(&route, obstacle.bound, message->recipients);
         line->spare_asked_at = now;
