@@ -72,7 +72,11 @@ static enum match match_connection_to_job(const struct connection *connection,
     return strcmp(connection->last_domain, job->domain) == 0 ? MATCH_DOMAIN : MATCH_HOST;
 }
 
-/* Would the slot of this connection be all that the candidate lacks? */
+/* Would the slot of this connection be all that the candidate lacks? That needs three things:
+ *
+ * - The candidate is queued for a slot. Otherwise, no limit is looked at, and the result is false.
+ * - It shares a limit for slots with the connection that is full.
+ * - Each of its limits in which the connection has no slot admits it. */
 static bool idle_slot_would_unblock_job(const struct connection *connection,
                                         const struct candidate *candidate) {
     bool frees_full_limit = false;
@@ -140,20 +144,27 @@ static struct rivals find_rivals(const struct connection *connection) {
     return rivals;
 }
 
+/* Is `other` ending, and does it hold a slot in one of the full limits of this connection? */
+static bool will_free_full_limit(const struct connection *other,
+                                 const struct connection *connection) {
+    bool shares_full_limit = false;
+
+    for (unsigned i = 0; other->use == USE_ENDING && i < connection->route.limits.count; i++) {
+        const struct bound *bound = &connection->route.limits.bound[i];
+        if (!shares_full_limit && limits_slots(bound) && !bound->admits) {
+            shares_full_limit = limits_find(&other->route.limits, bound->id) != NULL;
+        }
+    }
+    return shares_full_limit;
+}
+
 /* Count the connections whose slots will soon be free for the same waiters. */
 static int count_ending_connections(const struct connection *connection) {
     int count = 0;
 
     const struct connection *other;
     TAILQ_FOREACH(other, &connections, link) {
-        bool shares_full_limit = false;
-        for (unsigned i = 0; other->use == USE_ENDING && i < connection->route.limits.count; i++) {
-            const struct bound *bound = &connection->route.limits.bound[i];
-            if (!shares_full_limit && limits_slots(bound) && !bound->admits) {
-                shares_full_limit = limits_find(&other->route.limits, bound->id) != NULL;
-            }
-        }
-        if (shares_full_limit) {
+        if (will_free_full_limit(other, connection)) {
             count++;
         }
     }
@@ -204,16 +215,15 @@ static bool other_nodes_may_want_slot(const struct connection *connection) {
     return false;
 }
 
-/* Must this idle connection end for other mail, even if a job could use it? This first
- * refreshes the snapshot of its limits, on which the caller also relies. */
-static bool must_give_up_idle_slot(struct connection *connection) {
-    route_refresh_limits(&connection->route, /* recipients = */ 1, SNAPSHOT_MS);
-    if (connection_exceeds_share(connection)) {
-        return true;
-    }
+/* Count the waiters for a slot. All that are not jobs of this watcher count as one. */
+static int count_waiters(int rival_jobs, bool others_wait) {
+    return others_wait ? rival_jobs + 1 : rival_jobs;
+}
 
-    const struct rivals rivals = find_rivals(connection);
-    const bool other_program_waits = other_program_waits_for_slot(connection);
+/* Must this connection leave its slot to these waiters? It must if the setting `first` ranks one of
+ * them higher, or if its turn is over, unless connections that are ending free enough slots. */
+static bool must_leave_slot_to(const struct connection *connection, struct rivals rivals,
+                               bool other_program_waits) {
     const bool goes_first = route_has_flag(&connection->route, SLOTSHARE_DETAIL_GOES_FIRST);
     const bool yields = !goes_first && route_has_flag(&connection->route, SLOTSHARE_DETAIL_YIELDS);
 
@@ -224,12 +234,20 @@ static bool must_give_up_idle_slot(struct connection *connection) {
         return false;
     }
 
-    /* All waiters that are not jobs of this watcher count as one. */
-    int waiters = rivals.count;
-    if (other_program_waits || (yields && rivals.count == 0)) {
-        waiters++;
+    /* If the next slot is for a binding with priority, there is a waiter even without a rival. */
+    const bool others_wait = other_program_waits || (yields && rivals.count == 0);
+    return count_ending_connections(connection) < count_waiters(rivals.count, others_wait);
+}
+
+/* Must this idle connection end for other mail, even if a job could use it? The caller has just
+ * refreshed the snapshot of its limits. */
+static bool must_end_for_other_mail(const struct connection *connection) {
+    if (connection_exceeds_share(connection)) {
+        return true;
     }
-    return count_ending_connections(connection) < waiters;
+
+    const struct rivals rivals = find_rivals(connection);
+    return must_leave_slot_to(connection, rivals, other_program_waits_for_slot(connection));
 }
 
 /* Has this node run out of mail for the connection, while other nodes may want its slot? */
@@ -256,7 +274,8 @@ void idle_close_for_other_waiters(void) {
             continue;
         }
 
-        if (must_give_up_idle_slot(connection)) {
+        route_refresh_limits(&connection->route, /* recipients = */ 1, SNAPSHOT_MS);
+        if (must_end_for_other_mail(connection)) {
             connection_send_quit(connection);
         } else if (connection->spare_at == 0 && other_nodes_may_want_slot(connection)) {
             connection->spare_at = now + OTHER_NODES_MS;
@@ -297,11 +316,8 @@ bool idle_promise_connection_to_job(struct job *job, const struct route *route, 
 /* Are there more waiters for the slot of this connection than slots that will soon be free? */
 static bool has_unserved_waiters(const struct connection *connection) {
     const int ending = count_ending_connections(connection);
-    int waiters = find_rivals(connection).count;
-    if (other_program_waits_for_slot(connection)) {
-        waiters++;
-    }
-    return ending < waiters;
+    const int rival_jobs = find_rivals(connection).count;
+    return ending < count_waiters(rival_jobs, other_program_waits_for_slot(connection));
 }
 
 void idle_close_unwanted_connections(void) {
@@ -319,15 +335,45 @@ void idle_close_unwanted_connections(void) {
 
 /* ---- reuse ---- */
 
-/* Build the route on which the job would use this connection, from new snapshots.
+/* Set `route` to the job's route through this MX host.
+ * @return false: other counters apply to it than to the connection */
+static bool read_route_via_host(const struct job *job, const struct connection *connection,
+                                const char *host, struct route *route) {
+    route_init_and_read_limits(route, job->service, job_sender(job), job->domain, host,
+                               job->recipients);
+
+    const bool has_limits = route->limits.count + connection->route.limits.count > 0;
+    return route->limits.key == connection->route.limits.key || !has_limits;
+}
+
+/* As read_route_via_host(), for each of the job's most preferred hosts. The last route stays. */
+static bool read_routes_via_preferred_hosts(const struct job *job,
+                                            const struct connection *connection,
+                                            struct route *route) {
+    for (unsigned i = 0; i < job->host_count; i++) {
+        if (job->host[i].preference != job->host[0].preference) {
+            break;
+        }
+        if (!read_route_via_host(job, connection, job->host[i].name, route)) {
+            return false;
+        }
+    }
+    return true;
+}
+
+/* Set `route` to the route on which the job would use this connection, from new snapshots.
  *
  * Postfix also reuses a connection of another domain with the same MX address. That is right
- * only if the same counters apply to both. If the connection's host is none of the job's, this
- * must hold for each of the job's most preferred hosts.
+ * only if the same counters apply to both. There are three cases:
+ *
+ * - No hosts of the job are known. It takes the connection's route, with its own sender.
+ * - The connection's host is one of the job's. The route through that host is compared.
+ * - The connection's host is *foreign*. The routes through all most preferred hosts are compared.
+ *
  * @return false: the job has other limits than the connection */
 static bool read_route_for_reuse(const struct job *job, struct connection *connection,
                                  struct route *route) {
-    const bool knows_host = job->host_count == 0 || job_has_mx_host(job, connection->host);
+    const bool is_foreign_host = job->host_count != 0 && !job_has_mx_host(job, connection->host);
 
     route_refresh_limits(&connection->route, job->recipients, /* max_age_ms = */ 0);
     *route = connection->route;
@@ -336,24 +382,13 @@ static bool read_route_for_reuse(const struct job *job, struct connection *conne
                                    connection->route.host, job->recipients);
     }
 
-    for (unsigned i = 0; i < job->host_count; i++) {
-        if (job->host[i].preference != job->host[0].preference) {
-            break;
-        }
-
-        const char *host = knows_host ? connection->host : job->host[i].name;
-        route_init_and_read_limits(route, job->service, job_sender(job), job->domain, host,
-                                   job->recipients);
-
-        const bool has_limits = route->limits.count + connection->route.limits.count > 0;
-        if (route->limits.key != connection->route.limits.key && has_limits) {
-            return false;
-        }
-        if (knows_host) {
-            break;
-        }
+    if (is_foreign_host) {
+        return read_routes_via_preferred_hosts(job, connection, route);
     }
-    return true;
+    if (job->host_count == 0) {
+        return true;
+    }
+    return read_route_via_host(job, connection, connection->host, route);
 }
 
 static bool has_limit_of_zero(const struct route *route) {
@@ -370,17 +405,29 @@ static bool has_limit_of_zero(const struct route *route) {
  * @return false: it may not, or there is no capacity */
 static bool reserve_if_reusable(struct job *job, struct connection *connection,
                                 struct route *route) {
+    /* The job resumes a stopped delivery, which would have left out this address (resume.h). */
     if (resume_passes_over(job, job->domain, &connection->path)) {
         return false;
     }
+
+    /* The connection's slot is in other counters than the job needs, or a limit admits nothing. */
     if (!read_route_for_reuse(job, connection, route) || has_limit_of_zero(route)) {
         return false;
     }
+
+    /* A job must not wait for a pace within a session. The exception is a job that the scheduler
+     * has already given a slot or the promise of a connection. */
     if (waits_for_pace(route) && !job->has_slot && job_find_promised_idle_connection(job) == NULL) {
         return false;
     }
-    if (route->result != SLOTSHARE_OK || job->standing == STANDING_BEHIND ||
-        connection_exceeds_share(connection)) {
+
+    /* The limits could not be read, or deferred mail goes before this job. */
+    if (route->result != SLOTSHARE_OK || job->standing == STANDING_BEHIND) {
+        return false;
+    }
+
+    /* This host must give the slot back, so the connection takes no further message. */
+    if (connection_exceeds_share(connection)) {
         return false;
     }
 
