@@ -6,7 +6,10 @@
  * names its route, and it is counted in that class at once. Mail that Postfix has not tried yet
  * is collected in *groups* with the same domains of sender and recipients. When the listing
  * ends, the class of each group is guessed from `learned`, which remembers where mail with
- * those domains was last seen. */
+ * those domains was last seen.
+ *
+ * A route's class follows from a *snapshot*, which is a reading of its limits from the library
+ * (route.h). */
 #include "tools/adapters/postfix/watcher/queue/census.h"
 
 #include <ctype.h>
@@ -74,7 +77,9 @@ static struct {
     char sender[NAME_BYTES], domain[DOMAINS_MAX][NAME_BYTES];
     int64_t recipients[DOMAINS_MAX]; /* how many it has at each of those domains */
     size_t domain_count;
-    const struct mail_class *counted[DOMAINS_MAX]; /* the classes that have it already */
+    /* The classes that have counted it already. At the end of a listing, no message is current, and
+     * each group uses this set in turn. clear_counted_classes() begins a new set. */
+    const struct mail_class *counted[DOMAINS_MAX];
     size_t class_count;
 } current;
 
@@ -241,17 +246,30 @@ static void note_arrival(struct tally *sum, int64_t arrival) {
     }
 }
 
-/* Add a part of the current message to a class. Its recipients always count, but the message itself
- * only for the first part in each class. */
-static void add_to_class(struct mail_class *class, struct tally mail) {
-    struct tally *sum = &class->being_listed;
-    bool is_repeated = false;
+static void clear_counted_classes(void) {
+    current.class_count = 0;
+}
+
+/* Return the index of a class in current.counted, or current.class_count if it is not there.
+ * @param is_repeated  set to whether a class before that index has the same holding limit */
+static size_t find_counted_class(const struct mail_class *class, bool *is_repeated) {
     size_t index = 0;
 
+    *is_repeated = false;
     while (index < current.class_count && current.counted[index] != class) {
-        is_repeated |= current.counted[index]->holding_id == class->holding_id;
+        *is_repeated |= current.counted[index]->holding_id == class->holding_id;
         index++;
     }
+    return index;
+}
+
+/* Add a part of a message or group to a class. The recipients always count, but the messages only
+ * for the first part in each class since clear_counted_classes(). If another class has them under
+ * the same holding limit, they are also noted as repeated, so that a sum can count them once. */
+static void add_to_class(struct mail_class *class, struct tally mail) {
+    struct tally *sum = &class->being_listed;
+    bool is_repeated;
+    const size_t index = find_counted_class(class, &is_repeated);
 
     note_arrival(sum, mail.first_arrival);
     sum->recipients += mail.recipients;
@@ -296,7 +314,7 @@ static void count_recipient(const char domain[NAME_BYTES]) {
 
 /* Make this line of the listing the current message. */
 static void set_current_message(const json_t *line) {
-    current.class_count = 0;
+    clear_counted_classes();
     current.domain_count = 0;
     copy_domain(field_text(line, "sender"), current.sender);
 
@@ -352,8 +370,8 @@ static void learn_class_from_running_jobs(const char *queue_id) {
 }
 
 void census_note_message(const struct listed_message *message) {
-    const bool has_deferrals = !message->is_active && message->has_route_tag;
-    const bool is_deferred = field_equals(message->line, "queue_name", "deferred");
+    const bool names_its_route = !message->is_active && message->has_route_tag;
+    const bool is_in_deferred_queue = field_equals(message->line, "queue_name", "deferred");
 
     messages_in_listing++;
     note_listed_retry(message);
@@ -362,15 +380,25 @@ void census_note_message(const struct listed_message *message) {
     if (message->is_active) {
         learn_class_from_running_jobs(message->queue_id);
     }
-    if (!message->is_held && !is_deferred && !has_deferrals) {
+
+    /* A message that names its route is counted by census_note_deferral(). Other mail in the
+     * deferred queue, and mail in the hold queue, is left out of the groups. */
+    if (!message->is_held && !is_in_deferred_queue && !names_its_route) {
         add_current_message_to_group(message->arrival);
     }
 }
 
-/* A snapshot for each message would double the cost of a listing, so take one for each route. */
-static struct mail_class *learn_class_of_deferral(const struct deferral *deferral) {
+static uint64_t key_of_route_names(const struct deferral *deferral) {
     const uint64_t origin = table_key(table_key(0, deferral->service), deferral->sender);
-    const uint64_t key = table_key(table_key(origin, deferral->domain), deferral->host);
+    return table_key(table_key(origin, deferral->domain), deferral->host);
+}
+
+/* Note that the listing shows mail on the route of this deferral. A snapshot for each message would
+ * double the cost of a listing, so only the first one of each route is used to update
+ * `listed_routes`, the backlog, `learned` and the class.
+ * @return the route's class; NULL: it has no limits, or there is no room for a class */
+static struct mail_class *note_listed_route(const struct deferral *deferral) {
+    const uint64_t key = key_of_route_names(deferral);
     const struct known_class *known = table_find(&listed_routes, key);
     if (known != NULL) {
         return find_class(known->class_key);
@@ -380,17 +408,22 @@ static struct mail_class *learn_class_of_deferral(const struct deferral *deferra
     route_init_and_read_limits(&route, deferral->service, deferral->sender, deferral->domain,
                                deferral->host, /* recipients = */ 1);
     remember_class(&listed_routes, key, &route);
+
+    /* The snapshot also shows whether a reload has removed the limit that the mail waits for. */
     backlog_leave_former_limit(&route);
 
     struct mail_class *class = census_class_of(&route);
     if (class == NULL) {
         return NULL;
     }
+
+    /* The first message of a class shows where untried mail with the same domains will go. */
     if (class->being_listed.messages == 0) {
         learn_class_from_listed_message(&route);
     }
 
-    /* A pace or a failing next hop holds only some routes of a class. */
+    /* A pace or a failing next hop holds only some routes of a class. The class takes the first
+     * route of each listing, and then further ones until it has one whose mail is held. */
     if (class->being_listed.messages == 0 || backlog_find_hold(&class->route).at == 0) {
         class->route = route;
     }
@@ -398,7 +431,7 @@ static struct mail_class *learn_class_of_deferral(const struct deferral *deferra
 }
 
 void census_note_deferral(const struct deferral *deferral) {
-    struct mail_class *class = learn_class_of_deferral(deferral);
+    struct mail_class *class = note_listed_route(deferral);
     if (class == NULL) {
         return;
     }
@@ -413,7 +446,7 @@ static void add_group_to_classes(const struct group *group) {
     struct tally mail = group->mail;
     bool is_known = false;
 
-    current.class_count = 0;
+    clear_counted_classes();
     for (size_t i = 0; i < group->domain_count; i++) {
         const struct known_class *known = guess_class(group->sender, group->domain[i].hash);
         if (known == NULL) {
@@ -453,6 +486,33 @@ static bool untried_mail_has_moved(const struct tally *last) {
            census.untried.first_arrival != last->first_arrival;
 }
 
+/* Add the groups to their guessed classes, or else to census.untried, and free them. */
+static void count_mail_with_guessed_routes(void) {
+    learn_classes_from_next_hops();
+    TABLE_FOREACH(struct group, group, &groups) {
+        add_group_to_classes(group);
+    }
+    table_clear(&groups);
+}
+
+/* Make a class's count in this listing its present one. */
+static void publish_count(struct mail_class *class) {
+    class->queued = class->being_listed;
+    class->is_draining = class->queued.messages <= class->listed_messages;
+    class->listed_messages = class->queued.messages;
+}
+
+/* Keep a class that has mail, and free one that has had none for longer than forget_ms. */
+static void keep_or_forget_class(struct mail_class *class, int64_t forget_ms) {
+    if (class->queued.messages > 0) {
+        class->used_at = now;
+    } else if (now - class->used_at > forget_ms) {
+        table_delete(&census.classes, class);
+    }
+}
+
+/* The counts of a failed listing are published too, although they can be too low. census.listed_at
+ * is then 0, from which the report marks the queue as not listed. */
 void census_end_listing(bool succeeded, int64_t began_at) {
     /* Outsiders choose the senders, each of which can have classes of its own. So unused classes
      * are forgotten at once when the table is half full. */
@@ -464,37 +524,26 @@ void census_end_listing(bool succeeded, int64_t began_at) {
     census.untried = (struct tally){0};
     census.listed_at = succeeded ? began_at : 0;
 
-    /* So far, the classes have only the mail that names its route. */
+    /* This must come before the groups are added. So far, the classes have only the mail that names
+     * its route, which is what `deferred` holds. */
     TABLE_FOREACH(struct mail_class, class, &census.classes) {
         class->deferred = class->being_listed;
         class->retrying = (struct tally){0};
     }
     count_retries(census.listed_at);
 
-    /* Guess the classes of the other mail. */
-    learn_classes_from_next_hops();
-    TABLE_FOREACH(struct group, group, &groups) {
-        add_group_to_classes(group);
-    }
-    table_clear(&groups);
+    count_mail_with_guessed_routes();
     table_clear(&listed_routes);
 
     if (last_untried.messages == 0 || untried_mail_has_moved(&last_untried)) {
         census.untried_since = now;
     }
 
-    /* Make the counts of this listing the present ones, and forget unused classes. */
+    /* The counts are now complete. */
     TABLE_FOREACH(struct mail_class, class, &census.classes) {
-        class->queued = class->being_listed;
-        class->is_draining = class->queued.messages <= class->listed_messages;
-        class->listed_messages = class->queued.messages;
+        publish_count(class);
         class->being_listed = (struct tally){0};
-
-        if (class->queued.messages > 0) {
-            class->used_at = now;
-        } else if (now - class->used_at > forget_ms) {
-            table_delete(&census.classes, class);
-        }
+        keep_or_forget_class(class, forget_ms);
     }
 }
 

@@ -25,7 +25,7 @@ struct tally {
 struct mail_class {
     struct keyed keyed;  /**< by the limits of its route when the class was made */
     struct route route;  /**< one with this class's limits; if possible, one whose mail is held */
-    struct tally queued; /**< its mail in the last complete listing */
+    struct tally queued; /**< its mail in the last listing, even one that has failed */
     struct tally being_listed; /**< its mail in the present listing, so far */
     struct tally deferred;     /**< the part of `queued` that names its route, and so its sender */
     struct tally retrying;     /**< mail under a limit for senders that receivers have deferred */
