@@ -52,6 +52,12 @@ enum {
     TEXT_MAX = 2048 /* a longer text of a record is cut */
 };
 
+/* Return an offset from the text of a record as a number from 0 to INT32_MAX. So even in a damaged
+ * file, no offset is negative, and adding a record's length to it cannot overflow 64 bits. */
+static off_t parse_offset(const char *text) {
+    return strtol(text, NULL, 10) & INT32_MAX;
+}
+
 struct reader {
     int fd;
     off_t next;       /* the offset of the next record */
@@ -109,7 +115,7 @@ static bool read_record(struct reader *in) {
     /* A pointer record has the offset at which the file goes on, or 0 if it is unused. */
     off_t target = 0;
     if (in->type == RECORD_POINTER) {
-        target = strtol(in->text, NULL, 10) & INT32_MAX;
+        target = parse_offset(in->text);
     }
     if (target > 0) {
         in->next = target;
@@ -138,7 +144,8 @@ static void read_header_line(struct reader *in) {
 /* ---- the list of the operator's hops ---- */
 
 /* These functions search a list in the format of own_hops.trust, which can be NULL. An example is
- * "192.0.2.0/24+uid:113+port:10025". A word is not terminated, but points into the list. */
+ * "192.0.2.0/24+uid:113+port:10025". Each question searches the text again, and no parsed form is
+ * kept. A word is not terminated, but points into the list. */
 
 static const char *next_word(const char *list) {
     const char *plus = strchr(list, '+');
@@ -187,6 +194,15 @@ static bool lists_address(const char *list, const char *address) {
         }
     }
     return false;
+}
+
+static bool trusts_filter_port(const struct own_hops *own, long port) {
+    return lists_number(own->trust, "port:", port);
+}
+
+/* The word "srs:1" is a flag in the form of a numbered word. */
+static bool makes_srs_addresses(const struct own_hops *own) {
+    return lists_number(own->trust, "srs:", 1);
 }
 
 /* ---- the envelope ---- */
@@ -311,7 +327,7 @@ static void read_envelope(struct reader *in, struct envelope *out) {
             /* Its first number is the size of the message, and the second its offset. */
             char *second = NULL;
             (void)strtol(in->text, &second, 10);
-            message_offset = strtol(second, NULL, 10) & INT32_MAX;
+            message_offset = parse_offset(second);
         } else if (in->type == RECORD_TIME) {
             out->arrived_at = (time_t)strtoll(in->text, NULL, 10);
         } else if (in->type == RECORD_SENDER) {
@@ -459,7 +475,7 @@ struct trail {
 };
 
 static bool is_from_filter_port(const struct envelope *envelope, const struct own_hops *own) {
-    return envelope->is_from_loopback && lists_number(own->trust, "port:", envelope->port);
+    return envelope->is_from_loopback && trusts_filter_port(own, envelope->port);
 }
 
 /* Read the first Received header, which Postfix itself should have written. */
@@ -481,11 +497,22 @@ static struct hop read_top_hop(struct reader *in, const struct own_hops *own,
     return hop;
 }
 
-/* Read the Received headers from the top, for as long as they show hops of the operator.
+/* Read the Received headers from the top, for as long as they show hops of the operator. This
+ * decides which headers are believed. Each hop has the first of these roles that fits:
+ *
+ *     role       the hop is                        the header below it
+ *     requeued   internal, or Postfix's own user   is believed
+ *     own        a user that the list names        is believed
+ *     own        a client that the list names      is believed
+ *     own        the content filter, on loopback   is believed
+ *     entry      anything else, or missing         is not read
  *
  * Local programs also connect over loopback, so only one such client is taken for the filter: that
- * on the filter's port. Where Postfix has queued the message again, the port is no longer known.
- * `expects_filter` is true while the next loopback client would be that filter. */
+ * on the filter's port. `expects_filter` is true while the next loopback client would be that one:
+ *
+ * - At the top, it is true if the envelope shows the filter's port.
+ * - After a requeued hop, the port is no longer known, so it is true if the list has any port.
+ * - After an own hop, it is false. */
 static struct trail follow_own_hops(struct reader *in, const struct own_hops *own,
                                     const struct envelope *envelope) {
     const bool has_filter = own->trust != NULL && strstr(own->trust, "port:") != NULL;
@@ -503,31 +530,35 @@ static struct trail follow_own_hops(struct reader *in, const struct own_hops *ow
         /* A header in the form of amavis counts only below another own hop. */
         const bool may_be_filter = hop.kind == HOP_FILTER ? trail.has_passed_hop : expects_filter;
 
+        /* One header with the earlier queue ID clears this for good. */
         trail.lacks_earlier_id &= strcmp(hop.id, envelope->earlier_id) != 0;
 
         if (hop.kind == HOP_INTERNAL || (hop.kind == HOP_USER && hop.user == own->mail_owner)) {
-            /* Postfix has queued the message again: for an alias, a notice or `postsuper -r`. */
+            /* Requeued: Postfix has done that for an alias, a notice or `postsuper -r`. */
             expects_filter = has_filter;
         } else if ((hop.kind == HOP_USER && lists_number(own->trust, "uid:", hop.user)) ||
                    (is_client && lists_address(own->trust, hop.address)) ||
                    (is_loopback && may_be_filter)) {
-            /* A listed user, a listed client or the content filter has submitted the message. That
-             * is an own hop, so the next header is believed, too. */
+            /* Own: a listed user, a listed client or the content filter has submitted the message.
+             * A listed user is a filter that calls sendmail, so it also counts as a filter. */
             trail.has_passed_filter |= hop.kind == HOP_USER || (is_loopback && expects_filter);
             expects_filter = false;
             trail.has_passed_hop = true;
         } else {
-            /* Here the message has entered, and its author can have written all further headers. */
+            /* Entry: the author has submitted the message, and can have written all below. */
             trail.entry = hop;
             break;
         }
 
+        /* Each further hop overwrites these, so they describe the farthest one that fits. */
         last_hop_was_internal = hop.kind == HOP_INTERNAL;
         if (is_client && !is_loopback) {
             memcpy(trail.address, hop.address, sizeof trail.address);
         }
     }
 
+    /* If the headers end without an entry, and the message began inside Postfix or has the null
+     * sender, it has no author. */
     trail.is_notice =
         trail.entry.kind == HOP_NONE && (last_hop_was_internal || envelope->from[0] == '\0');
     return trail;
@@ -539,22 +570,32 @@ static bool sender_is_in_header(const struct trail *trail, const struct envelope
     return trail->has_passed_hop || !envelope->has_client;
 }
 
-/* Return why the login or local user of the message cannot be read, or LOSS_NONE. */
-static enum loss find_loss(const struct trail *trail, const struct envelope *envelope) {
+/* Return why the trail does not show the login or local user of the message, or LOSS_NONE. A
+ * message that never had either has lost nothing. */
+static enum loss find_loss_in_trail(const struct trail *trail, const struct envelope *envelope) {
+    /* A direct client has no login to lose. But one that has passed on an earlier queue ID may use
+     * XFORWARD, so it is a relay of the operator that the list lacks. */
     if (!sender_is_in_header(trail, envelope)) {
         const bool has_used_xforward = trail->top.kind == HOP_CLIENT && trail->lacks_earlier_id;
         return has_used_xforward ? LOSS_UNTRUSTED : LOSS_NONE;
     }
+
+    /* The headers do not lead to the earlier queue ID, so a real one is missing or unreadable. */
     if (trail->lacks_earlier_id) {
         return LOSS_UNREADABLE;
     }
+
+    /* The entry names a local user, or the message is a notice, which has no author. */
     if (trail->entry.kind == HOP_USER || trail->is_notice) {
         return LOSS_NONE;
     }
-    if (!trail->has_passed_hop) { /* it is local mail, whatever the header says */
+
+    /* Without a client or an own hop, it is local mail, whose entry should have named a user. */
+    if (!trail->has_passed_hop) {
         return LOSS_UNREADABLE;
     }
 
+    /* Behind an own hop, the entry must be a client, either with its login or without any. */
     if (trail->entry.kind == HOP_LOGIN) {
         return trail->entry.login[0] == '\0' ? LOSS_UNNAMED : LOSS_NONE;
     }
@@ -572,6 +613,8 @@ static bool entry_can_be_forged(const struct trail *trail, const struct envelope
         return false;
     }
 
+    /* Only mail that arrived while the rule existed is in doubt. `since` is 0 if there has never
+     * been a rule, and `until` is 0 while it still exists. */
     const bool is_before_rule = rule->since == 0 || envelope->arrived_at < rule->since;
     const bool is_after_rule = rule->until != 0 && envelope->arrived_at > rule->until;
     return !is_before_rule && !is_after_rule;
@@ -584,6 +627,7 @@ struct postfix_sender postfix_find_sender(int queue_file, const char *path,
     struct reader in = {.fd = queue_file};
     struct envelope envelope = {.queue_id = slash != NULL ? slash + 1 : path, .port = UNKNOWN_PORT};
 
+    /* A login in the envelope needs no header. A file without a sender's record gets no name. */
     read_envelope(&in, &envelope);
     if (envelope.login[0] != '\0' || !envelope.has_from) {
         memcpy(sender.name, envelope.login, sizeof sender.name);
@@ -591,7 +635,9 @@ struct postfix_sender postfix_find_sender(int queue_file, const char *path,
     }
 
     const struct trail trail = follow_own_hops(&in, own, &envelope);
-    sender.loss = find_loss(&trail, &envelope);
+
+    /* Whatever the trail shows, it is worthless if the author can have written its entry. */
+    sender.loss = find_loss_in_trail(&trail, &envelope);
     if (entry_can_be_forged(&trail, &envelope, &own->rule)) {
         sender.loss = LOSS_UNREADABLE;
     }
@@ -605,7 +651,7 @@ struct postfix_sender postfix_find_sender(int queue_file, const char *path,
         memcpy(sender.name, trail.entry.login, sizeof sender.name);
     } else {
         /* If the message has come through another host of the operator, SRS0 counts as ours. */
-        const bool has_own_srs = lists_number(own->trust, "srs:", 1) || trail.address[0] != '\0';
+        const bool has_own_srs = makes_srs_addresses(own) || trail.address[0] != '\0';
         name_envelope_sender(envelope.from, has_own_srs, sender.name);
     }
     return sender;
