@@ -4,7 +4,7 @@
  * the slot just before a socket is opened, and release it just after the socket is closed. This
  * covers all cases:
  * - A reused connection keeps its slot.
- * - A connection whose slot is in excess ends between two messages.
+ * - A connection whose slot is in excess ends between two messages (main.c checks that).
  * - If libcurl replaces a dead connection, its slot is released and a new one acquired.
  * - If connecting fails, the slot is released.
  * - If a worker is killed, the kernel first closes its sockets, which resets their connections.
@@ -250,7 +250,7 @@ enum session_result session_send(struct session *session, const char *id) {
     FILE *message = write_message(session, id, recipient);
 
     CURLcode result = CURLE_OUT_OF_MEMORY;
-    session->limit_result = SLOTSHARE_OK; /* unchanged if the open connection is reused */
+    session->limit_result = SLOTSHARE_OK; /* unless a callback of libcurl gets a refusal */
     session->error[0] = '\0';
     if (recipients != NULL && message != NULL) {
         curl_easy_setopt(session->curl, CURLOPT_MAIL_RCPT, recipients);

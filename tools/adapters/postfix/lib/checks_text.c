@@ -44,9 +44,11 @@ bool checks_next_table(const char **checks, char table[PATH_MAX]) {
 #define CHANGE "[[:space:]]+(IGNORE|STRIP|REPLACE)\\b"
 
 bool checks_change_header(const char *rules) {
-    /* A rule continues on lines that begin with a blank. */
+    /* A rule continues on lines that begin with a blank. This matches "/^Received: from/ IGNORE",
+     * but neither "/^X-Received: from/ IGNORE" nor "/^Received: from/ WARN". */
     static const char in_one_rule[] = "^[^#]*" HEADER "((.|\n[[:blank:]])*)" CHANGE;
-    /* An "if" names the header, and the action comes before the next "endif". */
+    /* An "if" names the header, and the action comes before the next line that begins with
+     * an "e" or "E", which is taken for the "endif". */
     static const char before_endif[] = "^if [^#]*" HEADER "((.|\n+[^e])*)" CHANGE;
 
     char unused[PATH_MAX];

@@ -3,7 +3,9 @@
  * which is the process that runs the watcher, writes it to HEADER_RULE_FILE. The first line has the
  * version of the format, and the start and the end of the period in seconds since 1970:
  *
- *     1 1767225600 0 */
+ *     1 1767225600 0
+ *
+ * A missing number reads as 0. So does each number of a file with another version. */
 #include "tools/adapters/postfix/lib/header_rule.h"
 
 #include <fcntl.h>

@@ -11,7 +11,8 @@
 
 #include "tools/adapters/postfix/lib/protocol.h"
 
-/** Initially zero. */
+/** Initially zero. `has_mail`, `recipients` and `refused` describe only one transaction: neither
+ * RSET nor a second MAIL resets them. */
 struct dialogue {
     bool has_mail; /**< the client has sent MAIL FROM */
     bool has_quit; /**< the client has sent QUIT */

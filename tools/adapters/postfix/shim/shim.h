@@ -36,9 +36,10 @@ void starter_ensure_running(void);
 enum { REASON_BYTES = 1024, NO_ATTACHMENT = -1 };
 
 /** Send a request, without waiting for an answer.
- * @param fd  a descriptor to attach, or NO_ATTACHMENT
+ * @param attachment  a descriptor to pass with it, or NO_ATTACHMENT
  * @return false: the watcher has ended */
-bool watcher_send_request(int fd, const char *format, ...) __attribute__((format(printf, 2, 3)));
+bool watcher_send_request(int attachment, const char *format, ...)
+    __attribute__((format(printf, 2, 3)));
 
 /** Wait for the answer to the last request.
  * @param reason  gets the text that follows the verdict

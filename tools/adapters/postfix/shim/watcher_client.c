@@ -86,7 +86,7 @@ bool watcher_reconnect(void) {
     return true;
 }
 
-bool watcher_send_request(int fd, const char *format, ...) {
+bool watcher_send_request(int attachment, const char *format, ...) {
     char text[PACKET_BYTES];
     va_list arguments;
     va_start(arguments, format);
@@ -97,8 +97,8 @@ bool watcher_send_request(int fd, const char *format, ...) {
     /* Repeat after a signal. Any other error disconnects, and so ends the loop. */
     while (watcher_fd >= 0) {
         ssize_t sent;
-        if (fd >= 0) {
-            sent = fd_passing_send(watcher_fd, text, strlen(text), fd, MSG_NOSIGNAL);
+        if (attachment >= 0) {
+            sent = fd_passing_send(watcher_fd, text, strlen(text), attachment, MSG_NOSIGNAL);
         } else {
             sent = send(watcher_fd, text, strlen(text), MSG_NOSIGNAL);
         }

@@ -30,8 +30,9 @@
 #include "tools/adapters/postfix/watcher/watcher.h"
 
 enum {
-    /* The note's SINCE for a rule that the first search finds, and whose age is therefore unknown.
-     * It is the earliest possible time, because 0 means that there has been no rule. */
+    /* The note's SINCE for a rule of unknown age, which the first search finds, or the first after
+     * a failed one. It is the earliest possible time, because 0 means that there has been no rule.
+     */
     SINCE_EVER = 1,
 
     NOTE_MODE = 0644,

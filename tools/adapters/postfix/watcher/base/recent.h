@@ -13,7 +13,8 @@ enum recent_fact {
     /** Postfix has needed long between the turn of a message for this domain and its connection,
      * for example because the name of a backup MX host gets no answer. */
     RECENT_SLOW_LOOKUPS,
-    /** The watcher has just retried the message with this queue ID, for any of its next hops. */
+    /** The watcher has just retried the message with this queue ID, for any of its next hops. This
+     * lasts 10 seconds. */
     RECENT_RETRIED,
     /** A receiver has deferred the message with this queue ID. This lasts until it is evicted. */
     RECENT_DEFERRED

@@ -270,7 +270,10 @@ static bool parse_route_tag(const char **text, struct deferral *out) {
         !read_name(text, " ", out->domain) || !read_name(text, " >", out->host)) {
         return false;
     }
-    (*text)--; /* back to the character that has ended the word */
+
+    /* Go back to the character that has ended the word. If the text has ended there instead, this
+     * is the word's last character, which the caller does not accept as the end of a tag. */
+    (*text)--;
 
     if (skip_prefix(text, SENDER_FIELD)) {
         if (!read_sender(text, " >", out->sender)) {

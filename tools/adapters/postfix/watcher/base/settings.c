@@ -104,7 +104,9 @@ static int64_t parse_positive_number(const char *text, int64_t fallback) {
     return is_valid ? number : fallback;
 }
 
-/* Parse a time such as "300s" or "5d". default_unit: that of a bare number, and of the fallback */
+/* Parse a time such as "300s" or "5d".
+ * @param fallback      replaces a number that is missing or 0, and takes the same unit
+ * @param default_unit  applies if the text names no unit */
 static int64_t parse_postfix_time_ms(const char *text, int64_t fallback, char default_unit) {
     static const char units[] = "mhdw";
     static const int64_t seconds[] = {60, 3600, 86400, 604800};

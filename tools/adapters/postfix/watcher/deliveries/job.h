@@ -101,11 +101,12 @@ struct job {
     int64_t last_deadline; /**< the later deadline that applies if a deferral would bounce mail */
 
     /* The request */
-    struct request request; /**< the request that awaits an answer; verb VERB_NONE: there is none */
-    int64_t asked_at;       /**< when `request` came */
-    int64_t turn_at;        /**< when the state JOB_HAS_TURN began */
-    int64_t next_try;       /**< when it may next ask an exhausted rate limit, to show its demand */
-    int64_t detour_at;      /**< when the scheduler last looked for another host for it */
+    /** Its last request. The answer sets the verb to VERB_NONE, and leaves the other fields. */
+    struct request request;
+    int64_t asked_at;  /**< when `request` came */
+    int64_t turn_at;   /**< when the state JOB_HAS_TURN began */
+    int64_t next_try;  /**< when it may next ask an exhausted rate limit, to show its demand */
+    int64_t detour_at; /**< when the scheduler last looked for another host for it */
     struct candidate candidate[CANDIDATES_MAX];
     unsigned candidates; /**< how many of those are in use */
 

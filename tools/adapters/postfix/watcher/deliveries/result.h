@@ -6,7 +6,8 @@
  * What got furthest decides: an acceptance, else a reply to the message, else a reply to the
  * session, else a session that broke off, else a failed connection. So an unreachable IPv6 address
  * does not count if IPv4 works. Among replies, the first one counts, because the later ones of a
- * pipeline only follow from it. But after any 4xx, Postfix tries again, so that replaces a 5xx.
+ * pipeline only follow from it. But after a 4xx, Postfix tries again, so a 4xx replaces a 5xx of
+ * the same stage, which is either the session or the message.
  */
 #include "shm/monitor/mail/outcomes.h"
 #include "tools/adapters/postfix/watcher/base/request.h"

@@ -14,7 +14,8 @@
 #include "tools/adapters/postfix/watcher/base/settings.h"
 #include "tools/adapters/postfix/watcher/deliveries/job.h"
 
-/* These messages are the oldest that wait for their limits, so few of them wait at a time. */
+/* The size of the cache. A message whose delivery was stopped is among the oldest that wait for its
+ * limits, so few such messages wait at a time. */
 enum { STOPPED_MAX = 8192 };
 
 /* A delivery that a limit has stopped. */

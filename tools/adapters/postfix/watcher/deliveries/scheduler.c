@@ -140,7 +140,8 @@ static void fetch_granted_slots(void) {
 
 /* ---- the turn ---- */
 
-/* Add the route to this host, unless an earlier candidate has the same limits. */
+/* Add the route to this host, unless an earlier candidate has the same limits. In either case, cut
+ * job->recipients to the most that the route's limits ever admit. */
 static void add_candidate(struct job *job, const char *domain, const char *host) {
     struct candidate *candidate = &job->candidate[job->candidates];
     struct route *route = &candidate->route;
@@ -475,6 +476,9 @@ static void prepare_connect(struct job *job) {
  * slot can be one of a whole provider. So only one attempt at a time finds out whether an address
  * answers. The other jobs would wait as long without slotshare. Once an attempt has timed out, they
  * skip the address for as long as another attempt at it is under way.
+ *
+ * While the answer is not late yet (ADDRESS_CALLED), the job only stays as it is. Once the answer
+ * is late (ADDRESS_SILENT), the job is parked, or is sent on to its next address.
  * @return true: the job must not connect now */
 static bool wait_for_address_to_answer(struct job *job, const struct route *route) {
     const struct path path = connection_path_of_job(job);

@@ -14,8 +14,9 @@
  *   delivery, and the new mail would wait for all of them. In the deferred queue, senders take
  *   turns, and the priorities of `first` apply (queue/lanes.h).
  *
- * None of these applies to mail that a deferral would bounce (queue/expiry.c): see
- * must_wait_to_avoid_bounce(). */
+ * Mail that a deferral would bounce (queue/expiry.c) is usually exempt from these. It loses that
+ * exemption after its last deadline, behind the backlog, and at a slow limit where it would stall
+ * other mail: see must_wait_to_avoid_bounce(). */
 #include "tools/adapters/postfix/watcher/deliveries/waiting.h"
 
 #include <string.h>

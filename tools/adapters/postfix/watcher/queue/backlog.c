@@ -340,7 +340,8 @@ void backlog_note_attempt(const char *queue_id, const char *service, const char 
         return;
     }
 
-    /* The refusal is out of date only if this attempt is for the same next hop. */
+    /* The refusal is out of date only if this attempt is for the same domain. The services are not
+     * compared. */
     const struct destination *refused = use_destination(refusal->destination_key);
     if (refused != NULL && strcmp(refused->domain, domain) == 0) {
         table_delete(&refusals, refusal);

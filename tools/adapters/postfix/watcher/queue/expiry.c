@@ -145,6 +145,9 @@ bool expiry_is_last_attempt(const char *queue_id, int64_t born_at, bool is_origi
     if (known == NULL) {
         return time(NULL) + MARGIN_S >= born_at + lifetimes_of_bounces_s();
     }
+
+    /* is_original means that the file was made while this Postfix ran, perhaps by a requeue. Any
+     * other file can be a copy that is younger than its lifetime, so the listing decides. */
     const int64_t began_at = is_original ? born_at : known->arrival;
     return time(NULL) + MARGIN_S >= began_at + known->lifetime_s;
 }

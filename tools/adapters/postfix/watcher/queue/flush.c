@@ -20,8 +20,8 @@
 #include "tools/adapters/postfix/watcher/base/request.h"
 
 enum {
-    FLUSHES_MAX = 32, /* Postfix can start a process of flush(8) for each */
-    COMMANDS_MAX = 8,
+    FLUSHES_MAX = 32,   /* Postfix can start a process of flush(8) for each */
+    COMMANDS_MAX = 8,   /* at a time, except that fall_back_to_command() does not check this */
     ALLOWED_MS = 10000, /* a command that succeeds permits the use of the socket for so long */
     RENEW_MS = 2000,    /* so long before the permission ends, one command renews it */
     ANSWER_MS = 5000,   /* the time that flush(8) has for its answer */

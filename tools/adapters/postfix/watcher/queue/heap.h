@@ -18,5 +18,6 @@ struct heap_node {
 /** Add a node whose age is set. The caller owns its memory. */
 void heap_insert(struct heap_node **heap, struct heap_node *node);
 
-/** Remove any node from the heap that has it. */
+/** Remove any node from the heap that has it. Its pointers are not cleared, and must not be used.
+ */
 void heap_remove(struct heap_node *node);

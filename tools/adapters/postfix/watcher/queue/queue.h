@@ -55,7 +55,8 @@ void expiry_warn_of_last_attempts(unsigned count, const char *queue_id, int64_t 
 enum { CANDIDATES_MAX = 5 }; /* Postfix's default for smtp_mx_address_limit */
 
 /** Start `postqueue -j`, and pass its lines to `handlers` from the event loop.
- * @param on_end  called once, unless this returns false */
+ * @param on_end  called once, unless this returns false. If the output cannot be watched, that
+ *                happens before this returns true */
 bool queue_scan_start(const struct listing_handlers *handlers, void (*on_end)(bool succeeded));
 
 /** Note that a delivery to a next hop begins.

@@ -32,7 +32,8 @@ void table_delete(struct table *table, void *entry);
 void table_clear(struct table *table);
 size_t table_count(const struct table *table);
 
-/** Visit the entries in the order in which they were added. The body may delete `entry`. */
+/** Visit the entries in the order in which they were added. The body may delete `entry`.
+ * The first member of `type` must be named `keyed`. The loop also declares `following`. */
 /* NOLINTBEGIN(bugprone-macro-parentheses): the arguments are part of a declaration */
 #define TABLE_FOREACH(type, entry, table)                                                          \
     for (type *entry = (void *)(table)->head, *following;                                          \
