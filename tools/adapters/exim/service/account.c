@@ -31,6 +31,7 @@ struct cost account_price(const struct account *account, const struct limits_vie
         return cost;
     }
 
+    /* With other limits, or with no recipient left to count, the full price stays. */
     const bool has_same_limits =
         account->message_key == 0 || account->message_key == limits->message_key;
     if (has_same_limits && already_counted < account->recipients) {

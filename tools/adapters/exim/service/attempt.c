@@ -129,7 +129,8 @@ void attempt_note_refusal(const struct service *service, const struct client *cl
 
 /* Subtract the failed recipients from those that the host may accept. msg:host:defer and msg:defer
  * fail the whole batch. The other events fail one recipient, with two exceptions: msg:rcpt:defer
- * only repeats an earlier event, and after 452, Exim can offer the recipient again (smtp.c:1359).
+ * only repeats an earlier event, and after 452, Exim can offer the recipient again (smtp.c:1359 of
+ * Exim 4.96).
  */
 static void subtract_failed_recipients(struct attempt *attempt, const char *event,
                                        const char *reply) {

@@ -60,7 +60,7 @@ struct host_notes *host_notes_of(const char *host) {
 
     struct host_notes *notes = CACHE_PLACE(hosts, key);
     if (notes->cached.key != key) {
-        *notes = (struct host_notes){.cached = {.key = key, .used_at = HOST_NOTES_PLAIN}};
+        *notes = (struct host_notes){.cached = {.key = key, .used_at = EVICT_FIRST_USED_AT}};
     }
     return notes;
 }

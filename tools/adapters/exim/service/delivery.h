@@ -16,7 +16,9 @@
 
 /** The parsed words of one request "exim". */
 struct facts {
-    struct request request; /**< without a step's changes; `recipients` is of the whole message */
+    /** The request as parsed: `recipients` is of the whole message, and `wait_ms` is that of wait=.
+     * The steps change these only in its copy, client->request. */
+    struct request request;
     struct segment_location place;
     const char *event;    /**< the step of the delivery, or one of Exim's own events */
     const char *missing;  /**< "hold": as `else_hold` */
@@ -96,7 +98,8 @@ struct exim_process {
         bool is_in_fallback; /**< it has turned to the fallback hosts */
     } parent;
     struct transport {
-        /** How far it is with its current host. The order matters. */
+        /** How far it is with its current host. The order matters. transport.c lists the
+         * transitions of this and of `verdict`. */
         enum {
             TRANSPORT_UNKNOWN,      /**< its earlier requests went to another service */
             TRANSPORT_CHOOSING,     /**< it has no connection */
@@ -126,11 +129,12 @@ struct exim_process {
     } transport;
 };
 
-enum { HOST_NOTES_PLAIN = 1 }; /**< the host has no failure and no alias */
+/** A time of last use, in ms, that is so long ago that a cache evicts the entry before others. */
+enum { EVICT_FIRST_USED_AT = 1 };
 
 /** What was last seen of a host. */
 struct host_notes {
-    /** Key and time of last use in ms, or HOST_NOTES_PLAIN, which is evicted first. */
+    /** Key and time of last use in ms, or EVICT_FIRST_USED_AT without a failure or an alias. */
     struct cached cached;
     bool has_failed; /**< the last attempt to this host has failed, so Exim may skip it */
     bool has_alias;  /**< it is Debian's smarthost */

@@ -12,7 +12,9 @@
  *     group   for each address: may it enter the current batch?
  *
  * The members of a message form a list, in which each names the one before it. Messages and domains
- * are in caches of a fixed size, so any link of that list can be forgotten.
+ * are in caches of a fixed size, so any link of that list can be forgotten. A walk begins at
+ * routing.last_domain, and follows previous_domain(). After routing.domains names it reaches "", or
+ * earlier NULL if a link is forgotten. may_be_grouped() then fails, and the other walks just stop.
  */
 #include "tools/adapters/exim/service/grouping.h"
 
@@ -105,7 +107,10 @@ void grouping_hold_with_leader(const struct request *request) {
 
 /* Return a hash of the enforced limits of a request, without paces. [global] has a default for the
  * connections to each domain, but this connection goes to the smarthost. So that default is left
- * out too, and counts only for the leader. */
+ * out too, and counts only for the leader.
+ *
+ * Limits that cannot be read count as none, so every domain then looks like a member. That is not
+ * final: may_be_grouped() reads the limits of each member again before a batch is filled. */
 static uint64_t key_of_limits(struct service *service, struct request request) {
     struct slotshare_explanation why;
     struct limits_view limits = {0};
@@ -184,7 +189,8 @@ void grouping_answer_sort(struct service *service, struct client *client) {
 /* ---- the decision ---- */
 
 /* Return `size`, or less if a batch of that size exceeds a limit of recipients. The batch then
- * takes half of that limit, so that it need not wait until the limit is quite unused. */
+ * takes half of that limit, so that it need not wait until the limit is quite unused.
+ * Limits that cannot be read leave `size` as it is. */
 static unsigned size_for_limits(struct service *service, const struct request *request,
                                 unsigned size) {
     struct slotshare_explanation why;
@@ -234,7 +240,8 @@ static bool may_be_grouped(struct service *service, const struct request *reques
 }
 
 /* Choose the leader, and give its part the recipients of all members. A leader stays the same in
- * later deliveries, because its account knows how many recipients are left. */
+ * later deliveries, because its account knows how many recipients are left. Call this only after
+ * may_be_grouped(), which has checked that the list of members ends. */
 static void give_recipients_to_leader(struct service *service, const struct client *client,
                                       struct message *message) {
     const struct request *request = &client->request;
@@ -274,6 +281,32 @@ static unsigned choose_batch_size(struct service *service, const struct request 
     return size_for_limits(service, request, size);
 }
 
+/* Each host can have limits of its own, so check a grouped message again when its host changes. No
+ * host is recorded before the first batch, so that one is always checked. */
+static void check_grouping_for_host(struct service *service, const struct request *request,
+                                    struct message *message, uint64_t host) {
+    if (message->is_grouped && message->decision.host != host) {
+        message->is_grouped = may_be_grouped(service, request, message);
+    }
+}
+
+/* At the first batch of a delivery, group its members if the limits allow that.
+ * @return the hash of the batch's host */
+static uint64_t decide_for_first_batch(struct service *service, const struct client *client,
+                                       const struct facts *facts, struct message *message) {
+    message->is_grouped = has_members_to_group(message, client->pid);
+    if (message->is_grouped) {
+        message->decision.batch_size = choose_batch_size(service, &client->request, message, facts);
+    }
+
+    const uint64_t host = exim_hash(client->request.to.host, 0);
+    check_grouping_for_host(service, &client->request, message, host);
+    if (message->is_grouped) {
+        give_recipients_to_leader(service, client, message);
+    }
+    return host;
+}
+
 void grouping_decide(struct service *service, const struct client *client,
                      const struct facts *facts) {
     struct message *message = find_message(&client->request);
@@ -285,21 +318,12 @@ void grouping_decide(struct service *service, const struct client *client,
     const bool is_first_batch = decision->parent != client->pid;
     if (is_first_batch) {
         *decision = (struct decision){.parent = client->pid};
-        message->is_grouped = has_members_to_group(message, client->pid);
+        decision->host = decide_for_first_batch(service, client, facts, message);
+    } else { /* a later batch can only end the grouping */
+        const uint64_t host = exim_hash(client->request.to.host, 0);
+        check_grouping_for_host(service, &client->request, message, host);
+        decision->host = host;
     }
-    if (message->is_grouped && is_first_batch) {
-        decision->batch_size = choose_batch_size(service, &client->request, message, facts);
-    }
-
-    /* Each host can have limits of its own, so check again when the host changes. */
-    const uint64_t host = exim_hash(client->request.to.host, 0);
-    if (message->is_grouped && decision->host != host) {
-        message->is_grouped = may_be_grouped(service, &client->request, message);
-    }
-    if (message->is_grouped && is_first_batch) {
-        give_recipients_to_leader(service, client, message);
-    }
-    decision->host = host;
     decision->batched_before = decision->batched;
 }
 
@@ -340,8 +364,20 @@ static void postpone_members(const struct client *client, const struct message *
     }
 }
 
-/* A batch takes no more addresses than the limits count for it, even at its lowest price: see
- * account_price(). */
+/* Return the most addresses for the current batch, which is what account_price() lets the limits
+ * count for it: its estimated size, but no more than the recipients that the account still expects.
+ * If the account expects no more, or knows of none, the batch costs its whole estimated size, and
+ * so may have that many. */
+static unsigned max_addresses_of_batch(const struct request *request, const struct facts *facts,
+                                       const struct decision *decision) {
+    const unsigned expected = part_of(request)->account.recipients;
+    const unsigned estimated = (unsigned)estimate_recipients(facts, /* min_recipients = */ 1);
+    if (decision->batched_before >= expected) {
+        return estimated;
+    }
+    return MIN(estimated, expected - decision->batched_before);
+}
+
 void grouping_answer(struct service *service, struct client *client, const struct facts *facts) {
     struct message *message = find_message(&client->request);
     if (message == NULL || message->decision.parent != client->pid ||
@@ -363,14 +399,7 @@ void grouping_answer(struct service *service, struct client *client, const struc
     }
 
     struct decision *decision = &message->decision;
-    /* The batch is full at its estimated size, or with the last recipient that the account expects.
-     */
-    const unsigned expected = part_of(&client->request)->account.recipients;
-    unsigned max_addresses = (unsigned)estimate_recipients(facts, /* min_recipients = */ 1);
-    if (decision->batched_before < expected) {
-        max_addresses = MIN(max_addresses, expected - decision->batched_before);
-    }
-
+    const unsigned max_addresses = max_addresses_of_batch(&client->request, facts, decision);
     const bool fits = decision->batched - decision->batched_before < max_addresses;
     if (fits) {
         decision->batched++;

@@ -61,6 +61,7 @@ bool host_errors_note_failure(struct service *service, const struct facts *facts
         notes->failing_since = MAX(transport->connected_at, notes->delivered_at);
     }
 
+    /* Exim reports a time-out only as text, which must match strerror() of this process. */
     const bool has_timed_out = strstr(empty_if_null(facts->data), strerror(ETIMEDOUT)) != NULL;
     const int64_t outage_began = has_timed_out ? notes->delivered_at : notes->failing_since;
     const bool is_short_outage =

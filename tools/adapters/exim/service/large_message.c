@@ -56,7 +56,7 @@ static void make_or_renew_claim(const struct request *request, const struct boun
 
     struct claim *claim = find_claim(bound);
     if (claim == NULL || wanted.arrived_at < claim->arrived_at - AGE_ERROR_MS) {
-        claim = CACHE_PLACE(claims, bound->id);
+        claim = CACHE_PLACE(claims, bound->id); /* this can evict the claim on another limit */
         *claim = wanted;
     }
 

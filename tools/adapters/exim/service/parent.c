@@ -12,6 +12,18 @@
  *
  * A *probe* is a batch that goes ahead without a reservation, because only a transport can find out
  * whether Exim tries its host. A *part* is all addresses of a message in one domain.
+ *
+ * client->request begins as a copy of facts->request, and is turned into the question for the
+ * limits. These fields change only in the copy:
+ *
+ *     field       on entry                   before routing             after routing
+ *     to.host     as Exim names it           the known host or hosts    only to word a refusal
+ *     alias       as Exim names it           dropped unless the host is known to have it
+ *     recipients  of the whole message       of the part, if held       estimate for the batch
+ *     wait_ms     wait=, or for new mail     TOKEN_WAIT_MS or more      prepare_reservation()
+ *                 the longer burst=
+ *
+ * References such as deliver.c:4621 are to the source of Exim 4.96.
  */
 #include <stdlib.h>
 #include <string.h>
@@ -33,7 +45,9 @@ enum {
     RESERVED_MS = 5000,
     COUNTED_MS = 2000, /* the same if a rate limit has counted it, so that the count is timely */
     PROBE_MS = 5000,   /* longest wait of other batches for the outcome of a probe */
-    /* A wait that stands for none. With 0, only the number of waiters would be checked. */
+    NO_WAIT_MS = 0,
+    /* A wait that stands for none in the check before routing. With 0, only the number of waiters
+       would be checked. */
     TOKEN_WAIT_MS = 1,
     /* The turns of a few waiters at a slow pace, or the longest written one with its padding. */
     PACED_MS = WRITTEN_PACE_MAX_MS + 3000
@@ -68,23 +82,31 @@ static void allow_for_pace(struct service *service, struct request *request) {
     }
 }
 
-/* Is it known without routing that a wait for a slot would be in vain? While the mail is held, the
- * host of its last delivery decides. Otherwise, all hosts in SLOTSHARE_MXS must be full. This
- * writes those hosts into the client's request, and can change its alias and its wait. */
-static bool check_known_hosts_full(struct service *service, struct client *client,
-                                   const struct facts *facts, struct part *part) {
-    struct request *request = &client->request;
+/* Make the request one for the host at which the part has last had no slot. */
+static void direct_to_last_host(struct service *service, struct request *request,
+                                struct part *part) {
+    request->to.host = part->host[0] != '\0' ? part->host : NULL;
+    drop_alias_of_other_host(request);
+    allow_for_pace(service, request);
+}
 
+/* Make the request one for all hosts that the operator has listed in SLOTSHARE_MXS. */
+static void direct_to_listed_hosts(struct request *request, const struct facts *facts) {
+    request->to.host = facts->mxs;
+    request->alias = NULL;
+}
+
+/* Direct the client's request to the hosts that are known without routing, and check them. While
+ * the mail is held, that is the host of its last delivery. Otherwise, it is the listed hosts.
+ * @return whether all of them are full; false if none is known, or the process has a connection */
+static bool direct_to_known_hosts_and_check(struct service *service, struct client *client,
+                                            const struct facts *facts, struct part *part) {
     if (part->held_until > service_clock() && !facts->is_connected) {
-        request->to.host = part->host[0] != '\0' ? part->host : NULL;
-        drop_alias_of_other_host(request);
-        allow_for_pace(service, request);
-        return check_slot_availability(service, request) == SLOTSHARE_FULL;
+        direct_to_last_host(service, &client->request, part);
+        return check_slot_availability(service, &client->request) == SLOTSHARE_FULL;
     }
-
     if (facts->mxs != NULL && !facts->is_connected) {
-        request->to.host = facts->mxs;
-        request->alias = NULL;
+        direct_to_listed_hosts(&client->request, facts);
         return check_any_host_has_slot(service, client) == SLOTSHARE_FULL;
     }
     return false;
@@ -103,8 +125,9 @@ void exim_answer_before_routing(struct service *service, struct client *client,
     }
 
     /* The first address decides for all. Otherwise Exim would split the message, and its first
-     * part would count the held recipients, too. */
-    const bool is_full = check_known_hosts_full(service, client, facts, part);
+     * part would count the held recipients, too. The requests of later addresses still need their
+     * hosts, because the backlog records held mail by its limits. */
+    const bool is_full = direct_to_known_hosts_and_check(service, client, facts, part);
     if (part->recipients == 1) {
         /* A message whose refund awaits its retry needs a real attempt: see needs_probe(). */
         part->is_held = is_full && !receipts_await_retry(exim_hash(request->message, 0));
@@ -142,6 +165,12 @@ static void on_slot_reserved(struct service *service, const struct client *clien
     lease->until = service_clock() + (is_counted ? COUNTED_MS : RESERVED_MS);
 }
 
+/* Has a transport lately found that a batch of this estimated size exceeds a limit? */
+static bool is_known_oversized(const struct oversized *oversized, const struct request *request) {
+    return oversized->recipients == request->recipients && oversized->until >= service_clock();
+}
+
+/* The hook for a batch that gets no reservation. It stays in the queue, with one exception. */
 static void on_slot_reservation_failed(struct service *service, struct client *client, int result) {
     const struct request *request = &client->request;
     struct parent *parent = find_parent_delivery_process(service, request);
@@ -150,11 +179,11 @@ static void on_slot_reservation_failed(struct service *service, struct client *c
         parent->waited_in_vain = true;
     }
 
-    /* The recipients are only an estimate, which the transport can improve. But a refusal there can
-     * hold up other mail, so a batch that was too large for the transport stays here. */
+    /* Let a batch that seems too large go ahead, because its recipients are only an estimate, which
+     * the transport can improve. Do not repeat that if it was too large there as well, because a
+     * refusal in the transport can hold up other mail. */
     const struct oversized *oversized = &part_of(request)->oversized;
-    if (result == SLOTSHARE_ERECIPIENTS &&
-        (oversized->recipients != request->recipients || oversized->until < service_clock())) {
+    if (result == SLOTSHARE_ERECIPIENTS && !is_known_oversized(oversized, request)) {
         client_append(client, "ok\n");
         return;
     }
@@ -204,6 +233,30 @@ static bool needs_probe(struct service *service, const struct request *request) 
     return has_failed || (needs_refund && !is_futile);
 }
 
+/* Is a probe for this host under way? It is until Exim has forked its transport, and then for as
+ * long as that process runs. transport.c ends it earlier, when the host has greeted. */
+static bool is_probing(const struct service *service, const struct probe *probe, uint64_t host) {
+    if (probe->host != host) {
+        return false;
+    }
+    const bool awaits_transport = probe->transport == 0;
+    return awaits_transport || exim_find_process(service, probe->transport) != NULL;
+}
+
+static void reserve(struct service *service, struct client *client);
+
+/* Call reserve() again soon, or postpone the batch if client->deadline has passed. */
+static void wait_for_probe(struct service *service, struct client *client, struct part *part) {
+    const bool is_scheduled = schedule_request_retry(service, client, reserve);
+    if (is_scheduled) {
+        return;
+    }
+
+    part->is_postponed = true;
+    const char *name = client->request.to.host != NULL ? client->request.to.host : "the host";
+    client_append(client, "no mail waits until %s has taken other recipients\n", name);
+}
+
 /* Reserve a slot for a batch, or let it go ahead without one, as a probe. Later batches for the
  * same host wait for the probe's outcome: if all hosts have expired and the probe is refused, Exim
  * would bounce them without an attempt (smtp.c:5798). */
@@ -215,22 +268,16 @@ static void reserve(struct service *service, struct client *client) {
     const struct request *request = &client->request;
     struct part *part = part_of(request);
     const uint64_t host = exim_hash(request->to.host, 0);
-    const bool follows_probe =
-        part->probe.host == host &&
-        (part->probe.transport == 0 || exim_find_process(service, part->probe.transport) != NULL);
+    const bool follows_probe = is_probing(service, &part->probe, host);
 
+    /* Only wait_for_probe() relies on these two. A wait for a slot sets its own. */
     client->request.hooks = &hooks;
-    client->deadline = part->probe.until; /* for schedule_request_retry() */
+    client->deadline = part->probe.until;
 
     if (part->stopped_host == host) { /* an earlier batch has had no slot there */
         leave_in_queue(service, client, SLOTSHARE_FULL);
     } else if (follows_probe) {
-        const bool is_scheduled = schedule_request_retry(service, client, reserve);
-        if (!is_scheduled) {
-            part->is_postponed = true;
-            const char *name = request->to.host != NULL ? request->to.host : "the host";
-            client_append(client, "no mail waits until %s has taken other recipients\n", name);
-        }
+        wait_for_probe(service, client, part);
     } else if (needs_probe(service, request)) {
         part->probe = (struct probe){.host = host, .until = service_clock() + PROBE_MS};
         client_append(client, "ok\n");
@@ -276,21 +323,27 @@ static bool process_may_predate_service(const struct service *service, const str
     return started < service_started;
 }
 
-/* Set the recipients of a batch, and how long it waits for its slot. */
+/* Set the recipients of a batch, and how long it waits for its slot. Each of these rules for the
+ * wait overrides the earlier ones:
+ *
+ * 1. New mail has come with the long wait of burst=. A wait blocks the later domains of the
+ * message, so all but the last get only that of wait=.
+ * 2. It does not wait if the settings forbid that, or after a wait that was in vain.
+ * 3. If it waits at all, and only for a pace, it waits for at least PACED_MS. */
 static void prepare_reservation(struct service *service, struct request *request,
                                 const struct facts *facts, const struct parent *parent) {
-    /* A wait blocks the later domains of the message. So only the last one gets the long wait of
-     * new mail. */
-    if (parent->recipients < request->recipients) {
+    const int64_t message_recipients = request->recipients;
+    const bool has_later_domains = parent->recipients < message_recipients;
+    if (has_later_domains) {
         request->wait_ms = facts->request.wait_ms;
     }
+
     request->recipients = estimate_recipients(facts, /* min_recipients = */ 1);
     drop_alias_of_other_host(request);
 
-    /* Do not wait again after a wait that was in vain. */
     const bool may_wait = request->waiters != 0 || request->burst;
     if (parent->waited_in_vain || !may_wait || vain_waits_cover(service, request)) {
-        request->wait_ms = 0;
+        request->wait_ms = NO_WAIT_MS;
     }
     allow_for_pace(service, request);
 }
@@ -307,20 +360,21 @@ static void refuse_fallback_host(struct service *service, struct client *client,
     leave_in_queue(service, client, SLOTSHARE_FULL);
 }
 
-/* Answer Exim's option message_size_limit, which it expands for each batch. The host is the first
- * one on its list. */
-void exim_answer_after_routing(struct service *service, struct client *client,
-                               const struct facts *facts, struct parent *parent) {
-    struct request *request = &client->request;
-    struct part *part = part_in_delivery(request, client->pid);
-
+/* With the first batch of a domain, begin its account, and add its recipients to the parent's. */
+static void note_batch_in_part(const struct client *client, const struct facts *facts,
+                               struct parent *parent, struct part *part) {
     part->can_start = facts->can_start != 0;
-    if (part->account.parent != client->pid) { /* the first batch of this domain */
+    if (part->account.parent != client->pid) {
         account_begin_delivery(&part->account, client->pid, part->recipients,
                                facts->has_outcomes != 0);
         parent->recipients += MAX(part->recipients, 1);
     }
+}
 
+/* Note which message the parent delivers, and whether it has turned to the fallback hosts. */
+static void note_batch_in_parent(const struct service *service, const struct request *request,
+                                 const struct facts *facts, struct parent *parent,
+                                 const struct part *part) {
     /* The refusals of an earlier service are missing from the parent's list of names. */
     const bool is_first_batch = parent->message == 0;
     if (facts->is_refused || (is_first_batch && process_may_predate_service(service, part))) {
@@ -329,6 +383,17 @@ void exim_answer_after_routing(struct service *service, struct client *client,
     parent->message = exim_hash(request->message, 0);
     /* Only a fallback host has no IP address yet. */
     parent->is_in_fallback = request->to.host != NULL && facts->address == NULL;
+}
+
+/* Answer Exim's option message_size_limit, which it expands for each batch. The host is the first
+ * one on its list. */
+void exim_answer_after_routing(struct service *service, struct client *client,
+                               const struct facts *facts, struct parent *parent) {
+    struct request *request = &client->request;
+    struct part *part = part_in_delivery(request, client->pid);
+
+    note_batch_in_part(client, facts, parent, part);
+    note_batch_in_parent(service, request, facts, parent, part);
     refund_note_routed(service, client, facts, parent);
 
     /* Exim gives every deferred address to the fallback hosts (deliver.c:3783), also one that was

@@ -6,10 +6,10 @@
  * hosts and domains that have had no slot in one delivery, and the hosts with an excused error
  * (host_errors.c). For example, "*@mx.example.com : " matches one host, and "*" matches everything.
  *
- * Exim's parent process picks retry rules after it has dropped its groups (deliver.c:7286), so it
- * cannot reach the service's socket. A second socket is open to all users. The service reads
- * nothing there, and answers each process only about its own delivery. For /run/slotshare/socket,
- * the second one is /run/slotshare-open/socket.
+ * Exim's parent process picks retry rules after it has dropped its groups (deliver.c:7286 of
+ * Exim 4.96), so it cannot reach the service's socket. A second socket is open to all users. The
+ * service reads nothing there, and answers each process only about its own delivery. For
+ * /run/slotshare/socket, the second one is /run/slotshare-open/socket.
  */
 #include <limits.h>
 #include <stdio.h>

@@ -8,6 +8,6 @@
 /**
  * If source= has a list of one address, write that as a plain word, in place. A longer list stays
  * as it is, because Exim chooses from it only when it connects.
- * @param words  of a request, separated by blanks
+ * @param words  of a request, separated by blanks. source= is found only after a space
  */
 void source_list_unwrap(char *words);

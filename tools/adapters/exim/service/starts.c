@@ -35,7 +35,8 @@ enum {
     /* The most starts for mail without a limit of connections, where nothing says how many the
      * receiver takes. This is Exim's default queue_run_max. */
     UNLIMITED_MAX = 5,
-    SHORT_RETRY_MS = 2000, /* the second of the short retry rule, which Exim rounds */
+    /* The short retry rule has an interval of one second, but Exim rounds times to seconds. */
+    SHORT_RETRY_MS = 2000,
     /* How long a start can take to ask. It never asks if its message is gone or frozen, and on a
      * busy host it asks late. */
     SILENT_MS = 30000
@@ -52,7 +53,7 @@ static struct candidate {
     char id[sizeof LONG_ID];
 } candidates[CANDIDATES];
 
-static int64_t candidates_until; /* when the last of them is forgotten */
+static int64_t candidates_until; /* when the one that was added last is forgotten */
 
 /* A message from the answer that names it until its process ends. */
 static struct start {

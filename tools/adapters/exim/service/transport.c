@@ -13,6 +13,35 @@
  *
  * To Exim, a refusal here is a failure of the host. So once a transport has been refused a host, it
  * is refused all further ones, which keeps the mail off a backup.
+ *
+ * After a failure, Exim writes a *retry record*, which makes other mail skip the address. Our
+ * answer to "host" can *hide* that record, by giving it a key that other mail does not look up. The
+ * *short retry rule* (retry_rule.c) makes a record due after a second, and never bounces the mail.
+ *
+ * A transport has two state variables. `verdict` says whether it may connect. It begins as
+ * HOST_ALLOWED:
+ *
+ *     from               event                                                    to
+ *     ALLOWED            host: a new address is in renewed_until                  REFUSED
+ *     ALLOWED            host: a new address may be refused for another batch     DOUBTFUL
+ *     DOUBTFUL           host: no tcp:connect has come, so Exim has skipped it    REFUSED
+ *     ALLOWED, DOUBTFUL  tcp:connect                                              ALLOWED
+ *     any                it gets no slot, or its first message cannot be counted  RENEWED
+ *     RENEWED, REFUSED   host or tcp:connect                                      REFUSED
+ *     any                host or tcp:connect with facts->is_refused               REFUSED
+ *     any                smtp:connect while `step` is TRANSPORT_UNKNOWN           REFUSED
+ *
+ * `step` begins as TRANSPORT_UNKNOWN, and depends only on the last of these events. A transport
+ * that has been refused a host ignores the second and the third.
+ *
+ *     host, tcp:close                 CHOOSING
+ *     tcp:connect                     CONNECTING, also while it waits for the slot
+ *     msg:host:defer (host_errors.c)  HIDING_ERROR if the record is to be hidden, or else CHOOSING
+ *
+ * This file sets part->is_postponed and parent->is_incomplete, and never clears them. With either,
+ * parent.c keeps the mail away from the fallback hosts for the rest of the delivery.
+ *
+ * References such as smtp.c:5767 are to the source of Exim 4.96.
  */
 #include <inttypes.h>
 #include <stdio.h>
@@ -36,8 +65,25 @@ enum {
 
 /* If a refused address has a retry record that is due, Exim renews that one (smtp.c:5767). Other
  * mail would skip the address for a second, and go to the backup. So other mail is refused the
- * address until this time, in ms. The index is the hash of the address. */
+ * address until this time, in ms. The index is the hash of the address. Only the next three
+ * functions use this table. */
 static int64_t renewed_until[ADDRESSES];
+
+/* Assume that Exim renews a retry record of the address that the transport has just been refused.
+ * HOST_RENEWED is the special case of HOST_REFUSED in which the transport's next request can still
+ * show that there is no such record. */
+static void assume_renewed_retry_record(struct transport *transport) {
+    transport->verdict = HOST_RENEWED;
+    renewed_until[transport->address % ADDRESSES] = service_clock() + RENEWED_MS;
+}
+
+static void forget_renewed_retry_record(uint64_t address) {
+    renewed_until[address % ADDRESSES] = 0;
+}
+
+static bool has_renewed_retry_record(uint64_t address) {
+    return renewed_until[address % ADDRESSES] > service_clock();
+}
 
 /* Give the domain of a request the short retry rule. A batch with a leader can have several domains
  * (grouping.h). It is recorded without a name, which makes the rule match all. */
@@ -74,8 +120,7 @@ static void on_slot_refused(struct service *service, struct client *client, int 
         mark_host_refused(service, &client->request, &process->transport);
         attempt_note_refusal(service, client);
         refund_note_refusal(service, client);
-        process->transport.verdict = HOST_RENEWED;
-        renewed_until[process->transport.address % ADDRESSES] = service_clock() + RENEWED_MS;
+        assume_renewed_retry_record(&process->transport); /* narrows HOST_REFUSED to HOST_RENEWED */
     }
 
     if (result == SLOTSHARE_ERECIPIENTS) {
@@ -113,7 +158,8 @@ static bool lease_has_limits(struct lease *lease, uint64_t limits) {
 }
 
 /* Give the transport a slot that its parent has reserved for this part, if there is one. Batches of
- * one part can have different hosts, so prefer a reservation with the same limits. */
+ * one part can have different hosts, so take the last reservation with the same limits, or else the
+ * last of all. */
 static void claim_reservation(struct service *service, const struct request *request,
                               const struct process *process) {
     const uint64_t part = part_of(request)->cached.key;
@@ -124,7 +170,8 @@ static void claim_reservation(struct service *service, const struct request *req
         if (!is_reservation_of_part(lease, part)) {
             continue;
         }
-        if (best == NULL || !lease_has_limits(best, limits) || lease_has_limits(lease, limits)) {
+        const bool has_match = best != NULL && lease_has_limits(best, limits);
+        if (!has_match || lease_has_limits(lease, limits)) {
             best = lease;
         }
     }
@@ -152,19 +199,53 @@ static void begin_transport(struct service *service, struct client *client,
     }
 }
 
-static bool has_renewed_retry_record(uint64_t address) {
-    return renewed_until[address % ADDRESSES] > service_clock();
-}
-
+/* Can another batch of this message have been refused the host? Without a complete list of the
+ * refused hosts, assume so. */
 static bool may_be_refused_for_other_batch(const struct parent *parent,
                                            const struct request *request) {
     return parent == NULL || parent->is_incomplete ||
            parent_has_name(parent, REFUSED_HOST, request->to.host);
 }
 
-/* Answer Exim's option retry_include_ip_address. Exim expands it before it tries or skips an
- * address, and again after a failure if the address has had no retry record. "no" gives the retry
- * record a key that other mail does not look up. */
+/* Make the transitions of `verdict` for the event "host".
+ * @param is_new_address  the transport's last "host" was about another address than `address` */
+static void update_verdict(struct service *service, const struct request *request,
+                           const struct facts *facts, struct transport *transport,
+                           struct parent *parent, uint64_t address, bool is_new_address) {
+    /* Exim asks again after the refusal, so the address has had no retry record to renew. */
+    if (transport->verdict == HOST_RENEWED && !is_new_address) {
+        forget_renewed_retry_record(address);
+    }
+
+    /* A refusal is final. HOST_DOUBTFUL becomes one, too: tcp:connect would have ended the doubt,
+     * so Exim has skipped that host. */
+    if (transport->verdict != HOST_ALLOWED || facts->is_refused) {
+        mark_host_refused(service, request, transport);
+        return;
+    }
+    if (!is_new_address) {
+        return;
+    }
+    if (has_renewed_retry_record(address)) {
+        mark_host_refused(service, request, transport);
+        return;
+    }
+
+    /* Exim silently skips a host that was refused for another batch, unless the retry record has
+     * another key (retry.c:161). No request may follow, so postpone the mail already. */
+    if (may_be_refused_for_other_batch(parent, request)) {
+        transport->verdict = HOST_DOUBTFUL;
+        part_of(request)->is_postponed = true;
+        record_refused_domains(parent, request);
+    }
+}
+
+/* Answer the event "host", which is Exim's option retry_include_ip_address. Exim expands it:
+ *
+ * - before it tries or skips an address, to look up the retry record. The address is then new.
+ * - again after a failure, if it has found no record, to write one. The address is then the same.
+ *
+ * "ok" chooses the usual key for that record, and "no" the one that hides it. */
 void exim_answer_before_trying_host(struct service *service, struct client *client,
                                     const struct facts *facts, struct process *process) {
     const struct request *request = &client->request;
@@ -178,25 +259,11 @@ void exim_answer_before_trying_host(struct service *service, struct client *clie
     if (is_first_request) {
         begin_transport(service, client, facts, process);
     }
-    /* Exim asks again after the refusal, so the address has had no retry record to renew. */
-    if (transport->verdict == HOST_RENEWED && !is_new_address) {
-        renewed_until[address % ADDRESSES] = 0;
-    }
 
-    /* Exim silently skips a host that was refused for another batch (retry.c:161), unless the retry
-     * record has another key. If Exim asks again while the verdict is still HOST_DOUBTFUL, it has
-     * skipped that host. That is a refusal for this batch, too. */
-    const bool was_refused = transport->verdict != HOST_ALLOWED || facts->is_refused;
-    if (was_refused || (is_new_address && has_renewed_retry_record(address))) {
-        mark_host_refused(service, request, transport);
-    } else if (is_new_address && may_be_refused_for_other_batch(parent, request)) {
-        transport->verdict = HOST_DOUBTFUL;
-        part_of(request)->is_postponed = true;
-        record_refused_domains(parent, request);
-    }
-
+    update_verdict(service, request, facts, transport, parent, address, is_new_address);
     transport->address = address;
     transport->step = TRANSPORT_CHOOSING;
+
     const bool uses_usual_retry_key = transport->verdict == HOST_ALLOWED && !hides_error;
     client_append(client, uses_usual_retry_key ? "ok\n" : "no\n");
 }
@@ -285,31 +352,40 @@ static void refuse_further_host(struct service *service, struct client *client,
     answer_no_slot(service, client, SLOTSHARE_FULL);
 }
 
-/* Update the records of the host, the transport and its bill, because Exim tries this host. */
-static void note_connection_attempt(struct service *service, struct client *client,
-                                    const struct facts *facts, struct transport *transport) {
-    const struct request *request = &client->request;
-
+/* Forget the last failure of a host, and note whether it has an alias. */
+static void reset_host_notes(const struct request *request) {
     struct host_notes *notes = host_notes_of(request->to.host);
     notes->has_failed = false;
     notes->has_alias = request->alias != NULL;
-    notes->cached.used_at = notes->has_alias ? service_clock() : HOST_NOTES_PLAIN;
 
+    /* Without an alias, the notes now equal those of an unknown host, so they need not be kept. */
+    notes->cached.used_at = notes->has_alias ? service_clock() : EVICT_FIRST_USED_AT;
+}
+
+/* Make the transitions for a tcp:connect that is not refused. The first one also begins the count
+ * of undelivered recipients. */
+static void enter_connecting(struct transport *transport, const struct request *request) {
     transport->verdict = HOST_ALLOWED;
     transport->step = TRANSPORT_CONNECTING;
     transport->connected_at = service_clock();
     if (transport->envelope.left == 0) {
         transport->envelope.left = request->recipients;
     }
-    attempt_note_host(service, client, facts);
+}
 
-    /* A refund to the sender can be waiting for this retry. */
+/* A refund to the sender can be waiting for a retry of this message. Report this attempt as that
+ * retry, unless the host is closed, and so gets no attempt. */
+static void report_awaited_retry(struct service *service, const struct request *request) {
     const uint64_t mail = exim_hash(request->message, 0);
     if (receipts_await_retry(mail) &&
         hash_limits_of_request(service, request) != NO_USABLE_LIMITS) {
-        receipts_note_retry(service->segment.handle, mail); /* a closed host gets no attempt */
+        receipts_note_retry(service->segment.handle, mail);
     }
+}
 
+/* Note the new connection in the transport's bill, which decides about refunds (refund.h). */
+static void note_connection_in_bill(struct service *service, struct client *client,
+                                    const struct facts *facts, struct transport *transport) {
     const bool must_count_again = refund_note_transaction(service, client, facts);
     if (must_count_again) {
         transport->counted[0] = '\0';
@@ -319,27 +395,58 @@ static void note_connection_attempt(struct service *service, struct client *clie
     }
 }
 
+/* Update each record that must know that Exim tries this host. */
+static void note_connection_attempt(struct service *service, struct client *client,
+                                    const struct facts *facts, struct transport *transport) {
+    reset_host_notes(&client->request);
+    enter_connecting(transport, &client->request);
+    attempt_note_host(service, client, facts);
+    report_awaited_retry(service, &client->request);
+    note_connection_in_bill(service, client, facts, transport);
+}
+
 static void remember_host(struct transport *transport, const struct request *request) {
     (void)snprintf(transport->last_host, sizeof transport->last_host, "%s",
                    empty_if_null(request->to.host));
 }
 
-/* Answer tcp:connect: use the reserved slot if it fits this connection, or wait for another. */
+/* Turn the client's request into that for the slot of one connection. */
+static void prepare_connection_request(struct request *request, const struct facts *facts,
+                                       const struct transport *transport) {
+    /* At this event, Exim names a single recipient. So a batch without "single" has two or more. */
+    request->recipients = estimate_recipients(facts, /* min_recipients = */ 2);
+    /* With `sends`, the message is counted together with the slot. */
+    request->sends = !can_count_message_at_greeting(facts, transport);
+
+    /* A refusal here is a failure of the host. So switch off the two rules that end a wait early:
+     * that for new mail, and the bound on the number of waiters. */
+    request->burst = 0;
+    request->waiters = 0;
+}
+
+/* Make a lease the slot of this connection, so that it no longer expires, and answer. */
+static void use_lease_for_connection(struct service *service, struct client *client,
+                                     struct lease *lease) {
+    lease->until = INT64_MAX;
+    line_lease_of(lease)->exim.recipients = client->request.recipients;
+
+    /* Without `sends`, the greeting counts the message. */
+    struct lease *to_count = client->request.sends ? lease : NULL;
+    count_message_and_answer(service, client, to_count);
+}
+
+/* Answer tcp:connect. A call-out, which only verifies an address, has no reservation and no states.
+ * A delivery uses its lease if that fits this connection, or else waits for another slot. */
 void exim_answer_tcp_connect_event(struct service *service, struct client *client,
                                    const struct facts *facts, struct process *process) {
     struct request *request = &client->request;
     struct transport *transport = &process->exim->transport;
     struct lease *lease = find_own_lease(service, client);
 
-    request->recipients = estimate_recipients(facts, /* min_recipients = */ 2);
-    /* With `sends`, the message is counted together with the slot. */
-    request->sends = !can_count_message_at_greeting(facts, transport);
-    request->burst = 0;
-    request->waiters = 0;
-
+    prepare_connection_request(request, facts, transport);
     if (facts->is_callout) {
         end_leases(service, process);
-        request->wait_ms = facts->request.wait_ms;
+        request->wait_ms = facts->request.wait_ms; /* that of wait=, never that of burst= */
         acquire_slot_until_process_exit(service, client, &callout_hooks);
         return;
     }
@@ -349,20 +456,15 @@ void exim_answer_tcp_connect_event(struct service *service, struct client *clien
     }
 
     note_connection_attempt(service, client, facts, transport);
-    if (!lease_matches_connection(service, lease, request)) {
+    if (lease_matches_connection(service, lease, request)) {
+        remember_host(transport, request);
+        use_lease_for_connection(service, client, lease);
+    } else {
         end_leases(service, process);
-        request->wait_ms = next_host_begin_wait(service, client, transport);
+        request->wait_ms = next_host_begin_wait(service, client, transport); /* reads last_host */
         remember_host(transport, request);
         acquire_slot_until_process_exit(service, client, &delivery_hooks);
-        return;
     }
-
-    /* The reservation becomes the slot of this connection, and no longer expires. */
-    remember_host(transport, request);
-    lease->until = INT64_MAX;
-    line_lease_of(lease)->exim.recipients = request->recipients;
-    struct lease *to_count = request->sends ? lease : NULL; /* otherwise, the greeting counts it */
-    count_message_and_answer(service, client, to_count);
 }
 
 /* Let the slot last as long as the kernel has the connection. Otherwise, it lasts until tcp:close,
@@ -393,7 +495,7 @@ void exim_answer_smtp_greeting_event(struct service *service, struct client *cli
         return;
     }
     if (is_banner && transport->step < TRANSPORT_CONNECTING) {
-        /* This event precedes tcp:connect only if Exim pipelines. */
+        /* No tcp:connect has come for this host. The banner is first only if Exim pipelines. */
         transport->pipelines = true;
         client_append(client, "ok\n");
         return;
@@ -502,26 +604,31 @@ static void wait_for_further_message(struct service *service, struct client *cli
     answer_no_slot(service, client, result);
 }
 
-/* Answer Exim's option authenticated_sender, before each MAIL FROM but the first. There are two
- * cases:
+/* Answer Exim's option authenticated_sender, before each MAIL FROM but the first.
  *
- * - The same host has replied 452 to some recipients, and Exim offers them again (smtp.c:1359).
- *   All limits count a further message.
- * - Exim has moved to the next host with the deferred recipients. The new connection has counted
- *   that as an attempt. A quota counts a further message only if the last host has taken others. */
+ * No event reports accepted recipients, so the envelope infers them from the deferred ones. Suppose
+ * that a host takes 6 of 10 recipients, and defers 3 with 452 and 1 with 450. The envelope then has
+ * left = 10, deferred = 4, and deferred_with_452 = 3. The next envelope has left = 4. If it is for
+ * the same host, Exim offers only the 3 again (smtp.c:1359), so it begins with deferred = 1. At
+ * another host, Exim offers all 4, and it begins with deferred = 0. */
 void exim_answer_further_message(struct service *service, struct client *client,
                                  const struct facts *facts, struct transport *transport) {
     const struct envelope last = transport->envelope;
     /* Has the last MAIL FROM got some of its recipients deferred, but not all? */
     const bool is_split = last.deferred > 0 && last.deferred < last.left;
-
     transport->envelope = (struct envelope){.left = is_split ? last.deferred : last.left};
-    if (!facts->has_moved) {
+
+    if (facts->has_moved) {
+        /* The new connection has counted an attempt. A quota counts a further message only if the
+         * last host has taken some recipients under the same limits. */
+        if (!is_split || !has_limits_of_last_connection(service, &client->request, transport)) {
+            client_append(client, "ok\n");
+            return;
+        }
+    } else {
+        /* The same host gets a further message, which all limits count. */
         (void)refund_note_transaction(service, client, facts);
         transport->envelope.deferred = last.deferred - last.deferred_with_452;
-    } else if (!is_split || !has_limits_of_last_connection(service, &client->request, transport)) {
-        client_append(client, "ok\n");
-        return;
     }
 
     client->request.recipients = 1;
