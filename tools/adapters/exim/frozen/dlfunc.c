@@ -104,14 +104,18 @@ static bool mail_must_wait(const struct settings *settings, int result) {
  * global. Deliveries inherit it by fork(). */
 static struct recipient_counts seen_addresses;
 
-/* Return the most recipients that this connection can have. Exim has a local part only for one.
- * Forced deliveries ignore hold_domains, so then only the whole message is known. */
+/* Return the most recipients that this connection can have. That is the lower of two bounds:
+ *
+ * - The addresses that hold_domains has seen in the domain, or else those of the whole message.
+ *   Forced deliveries ignore hold_domains, so they have seen none.
+ * - 1 if there is a local part, which Exim has only for a single recipient; otherwise max_rcpt. */
 static unsigned count_recipients(const struct settings *settings, const char *domain,
                                  const char *local_part) {
     const unsigned seen_in_domain =
         recipient_count_get(&seen_addresses, /* message = */ NULL, domain);
 
-    /* Without a local part, the connection has at least two recipients. */
+    /* The first bound matters only without a local part. The connection then has at least two
+     * recipients, so a count of 1 cannot be complete, and is treated like none. */
     int64_t count = seen_in_domain;
     if (seen_in_domain <= 1) {
         count = MAX(settings->recipients, 2);
@@ -140,7 +144,9 @@ int slotshare_hold(unsigned char **yield, int argc, unsigned char *argv[]) {
     settings_read(&settings, argument_or_empty(argc, argv, ARG_SETTINGS));
     recipient_count_add(&seen_addresses, /* message = */ NULL, connection.domain, getpid());
 
-    /* Hold the mail only if none of the hosts has a slot. */
+    /* Hold the mail only if none of the hosts has a slot. An empty list gets one round with the
+     * host "", which checks the limits that apply to any host. An overlong name is not checked: as
+     * the first, it ends the loop without a hold, and later it is passed over. */
     bool hold = false;
     do {
         hosts += strspn(hosts, blanks);
@@ -155,7 +161,9 @@ int slotshare_hold(unsigned char **yield, int argc, unsigned char *argv[]) {
     return set_expansion_result(yield, hold ? "*" : "");
 }
 
-static char recipient[TEXT_BYTES]; /* "LOCAL_PART@DOMAIN" of the latest connection */
+/* "LOCAL_PART@DOMAIN" of the latest connection. reserve() and on_tcp_connect() set it. It is kept
+ * for a refusal at the greeting, because that event does not pass the local part. */
+static char latest_recipient[TEXT_BYTES];
 static const char no_slot[] = "slotshare: no slot is free";
 
 /* @return "": this process has a slot; otherwise why not */
@@ -167,22 +175,26 @@ static const char *acquire_or_refuse(const struct settings *settings,
 
     const int result = slot_acquire(settings, &to, recipients, ends);
     if (mail_must_wait(settings, result)) {
-        refused_hosts_add(connection->host, recipient);
+        refused_hosts_add(connection->host, latest_recipient);
         return no_slot;
     }
     return "";
 }
 
-/* Acquire the slot of the next tcp:connect. No port is known, so this counts the message, too. */
+/* Acquire the slot of the next tcp:connect, while Exim expands retry_include_ip_address. No port is
+ * known, so this counts the message, too. Mail that must wait for an earlier host needs no slot. It
+ * gets "" here, and on_tcp_connect() refuses it if Exim tries this host.
+ * @return "": no slot was refused; otherwise the text of the refusal */
 static const char *reserve(const struct settings *settings,
                            const struct slotshare_connection *connection, const char *local_part) {
-    (void)snprintf(recipient, sizeof recipient, "%s@%s", local_part, connection->domain);
-    if (must_wait_for_earlier_refusal(connection->host, recipient, /* is_equal = */ false)) {
+    (void)snprintf(latest_recipient, sizeof latest_recipient, "%s@%s", local_part,
+                   connection->domain);
+    if (must_wait_for_earlier_refusal(connection->host, latest_recipient, /* is_equal = */ false)) {
         return "";
     }
 
     const char *refusal = acquire_or_refuse(settings, connection, /* ends = */ "", local_part);
-    slot_on_connection_failure(settings, connection); /* Exim may not open it after all */
+    slot_on_connection_failure(settings, connection); /* Exim may not open one after all */
     return refusal;
 }
 
@@ -190,7 +202,8 @@ static const char *reserve(const struct settings *settings,
 static const char *on_tcp_connect(const struct settings *settings,
                                   const struct slotshare_connection *connection, const char *ends,
                                   const char *local_part) {
-    (void)snprintf(recipient, sizeof recipient, "%s@%s", local_part, connection->domain);
+    (void)snprintf(latest_recipient, sizeof latest_recipient, "%s@%s", local_part,
+                   connection->domain);
     /* A forced delivery skips hold_domains. */
     const bool is_forced =
         recipient_count_get(&seen_addresses, /* message = */ NULL, connection->domain) == 0;
@@ -200,7 +213,7 @@ static const char *on_tcp_connect(const struct settings *settings,
         refused_hosts_pass_over();
         return "slotshare: retry time not reached for this host";
     }
-    if (must_wait_for_earlier_refusal(connection->host, recipient, settings->equal != 0)) {
+    if (must_wait_for_earlier_refusal(connection->host, latest_recipient, settings->equal != 0)) {
         refused_hosts_add(connection->host, /* recipient = */ NULL);
         return "slotshare: mail waits for a slot of another host";
     }
@@ -223,7 +236,15 @@ static const char *const replies[][REPLY_COLUMNS] = {{"msg:host:defer", "45"},
 
 /* event_action: {EVENT}{BINDING}{DOMAIN}{HOST}{ENDS}{SETTINGS}{DATA} -> "": continue; otherwise do
  * not connect. ENDS: "LOCAL PORT REMOTE PORT". tcp:connect needs only the last two, and as DATA the
- * local part of the recipient. The EVENT "reserve" is not Exim's: see reserve(). */
+ * local part of the recipient. The EVENT "reserve" is not Exim's: see reserve().
+ *
+ *     tcp:connect, reserve     acquire a slot, or refuse; nothing else happens
+ *     smtp:connect, smtp:ehlo  count the message, or refuse
+ *     tcp:close                release the slot, once the receiver has closed, too
+ *     msg:defer                release the unused slots, and then as for the next line
+ *     those in `replies`       note that the attempt has failed, and report the receiver's reply
+ *
+ * refusals.c learns of every event. Other events have no further effect. */
 int slotshare_event(unsigned char **yield, int argc, unsigned char *argv[]) {
     enum { ARG_EVENT, ARG_BINDING, ARG_DOMAIN, ARG_HOST, ARG_ENDS, ARG_SETTINGS, ARG_DATA };
     const char *event = argument_or_empty(argc, argv, ARG_EVENT);
@@ -247,7 +268,7 @@ int slotshare_event(unsigned char **yield, int argc, unsigned char *argv[]) {
     if (strcmp(event, "smtp:connect") == 0 || strcmp(event, "smtp:ehlo") == 0) {
         const int result = slot_on_smtp_greeting(&settings, &to);
         if (mail_must_wait(&settings, result)) {
-            refused_hosts_add(connection.host, recipient);
+            refused_hosts_add(connection.host, latest_recipient);
             return set_expansion_result(yield, no_slot);
         }
     }

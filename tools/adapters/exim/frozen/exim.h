@@ -57,8 +57,8 @@ int slot_acquire(const struct settings *settings, const struct slotshare_connect
 int slot_on_smtp_greeting(const struct settings *settings,
                           const struct slotshare_connection *connection);
 
-/** Note that an attempt has failed. Its slot can serve the next address, but ends with this
- * process. */
+/** Note that the last slot has no connection, because the attempt has failed, or has not begun. The
+ * slot can serve the next address, but ends with this process. */
 void slot_on_connection_failure(const struct settings *settings,
                                 const struct slotshare_connection *connection);
 
@@ -90,7 +90,7 @@ void slots_release_closed(const struct settings *settings,
 struct slotshare_connection names_for_limits(const struct settings *settings,
                                              const struct slotshare_connection *connection);
 
-/* ---- refusals.c ---- */
+/* ---- refusals.c, which builds on the table of tools/adapters/lib/refused_hosts.h ---- */
 
 /** Return the last two of the words "LOCAL PORT REMOTE PORT". The first can be empty. */
 const char *find_remote_endpoint(const char *ends);
@@ -114,7 +114,8 @@ void refused_hosts_add(const char *host, const char *recipient);
 /** Note that Exim builds the retry key of an address: before it tries or skips that address, and
  * after a failure. If it skips a host that was refused to another child, this one waits, too.
  * @param ip, domain  can be empty
- * @return whether the host was refused in this delivery, or the address was passed over */
+ * @return whether the retry record needs the key that other mail does not look up. It does if the
+ *         host was refused in this delivery, or the address was passed over */
 bool refused_hosts_on_retry_check(const char *host, const char *ip, const char *domain);
 
 /** Note that Exim wants to connect to an address.

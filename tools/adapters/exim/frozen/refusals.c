@@ -10,6 +10,18 @@
  * A child *awaits* the first host that it was refused or has skipped, and then uses no later one. A
  * host is *doubtful* if another child was refused it, until it is clear whether Exim skips it. An
  * address is *passed over* if it has deferred this message, and its retry time is not reached.
+ *
+ * Exim's expansions call this file in the following order. A child inherits `child` and
+ * `next_child` from the parent.
+ *
+ *     parent  before each fork      refused_hosts_init(), refused_hosts_prepare_child()
+ *     child   for each address      refused_hosts_on_retry_check(), which can raise a doubt
+ *             unless it is skipped  refused_hosts_on_connect(), which settles the doubt; then
+ *                                   refused_hosts_pass_over(), or must_wait_for_earlier_refusal()
+ *             after a refusal       refused_hosts_add()
+ *             at other events       refused_hosts_on_event()
+ *             after a failure       perhaps refused_hosts_on_retry_check() again
+ *     parent  in the end            refused_hosts_retry_regex(), refused_domains_retry_regex()
  */
 #include <ctype.h>
 #include <inttypes.h>
@@ -31,7 +43,17 @@ static struct refusals *shared = &unshared;
 static pid_t parent; /* the last process that has called refused_hosts_init(); 0: none */
 
 /* The table maps a message to its refused hosts. Here it holds several lists of names instead: the
- * key of a list takes the place of the message, and the field `host` of a row has the name. */
+ * key of a list takes the place of the message, and the field `host` of a row has the name. Only
+ * next_in_list(), is_listed() and record_once() are needed to use a list as a set. REFUSED_HOSTS
+ * also has recipients, and so can have a host several times.
+ *
+ * Each of these three lists contains the one before it. The last column says what it decides.
+ *
+ *     FULL_HOSTS     a child got no slot there      whether mail may go to the fallback hosts
+ *     REFUSED_HOSTS  those, and those refused to a  which hosts are doubtful, and get the other
+ *                    call-out or for another host   retry key
+ *     UNASKED_HOSTS  those, and those passed over   which hosts get the short retry rule
+ */
 enum list {
     REFUSED_HOSTS,   /* hosts that were refused, also for the sake of an earlier one */
     FULL_HOSTS,      /* hosts that had no slot */
@@ -263,7 +285,8 @@ bool refused_hosts_on_retry_check(const char *host, const char *ip, const char *
     const bool refused = has_lost_rows() || is_listed(REFUSED_HOSTS, host);
     settle_doubt(&address);
 
-    /* Exim asks again after a failed attempt, but the address just tried is not in doubt. */
+    /* Exim may skip this address without a further call, so let the domain wait already. It also
+     * asks again after a failed attempt, but the address just tried is not in doubt. */
     if (refused && is_transport_process() &&
         (ip[0] == '\0' || !is_same_address(&address, &child.tried))) {
         child.doubtful = address;
@@ -284,23 +307,26 @@ bool must_wait_for_earlier_refusal(const char *host, const char *recipient, bool
         return false;
     }
 
-    /* If the parent knows nothing of this child, an earlier refusal of the recipient counts, too.
-     */
+    /* There are three reasons to wait. CHILD_HELD has no exception. The others are that this child
+     * awaits a host, and, if the parent knows nothing of this child, that the recipient was refused
+     * another host. */
     const struct refusal *of_recipient = NULL;
     if (next_child == CHILD_UNKNOWN) {
         of_recipient = refused_hosts_find_awaited(shared, list_keys[REFUSED_HOSTS], recipient);
     }
-    const bool waits = child.awaited[0] != '\0' ||
-                       (of_recipient != NULL && strcasecmp(of_recipient->host, host) != 0);
+    const bool awaits_earlier_host =
+        child.awaited[0] != '\0' ||
+        (of_recipient != NULL && strcasecmp(of_recipient->host, host) != 0);
 
     if (next_child == CHILD_HELD) {
         return true;
     }
-    if (!waits) {
+    if (!awaits_earlier_host) {
         return false;
     }
 
-    /* Another host with the same MX priority may take the mail. */
+    /* Another host with the same MX priority may take the mail. A further address of the host that
+     * was just refused may not: if that failed, Exim would take the host for down. */
     return !is_equal || strcasecmp(child.refused, host) == 0;
 }
 
@@ -347,11 +373,14 @@ static const char *regex_of_refusals(enum list list, const char *before, const c
 }
 
 const char *refused_hosts_retry_regex(void) {
-    /* A new Exim puts an IP address in brackets. "/" and the interface follow, if one is set. */
+    /* For two hosts, this is ^\*@\[?(?:mx1\.example|mx2\.example)\]?(?![^/]), which matches
+     * "*@mx1.example". A new Exim puts an IP address in brackets. "/" and the interface follow, if
+     * one is set. */
     return regex_of_refusals(UNASKED_HOSTS, "^\\*@\\[?(?:", ")\\]?(?![^/])", "^\\*@");
 }
 
 const char *refused_domains_retry_regex(void) {
-    /* If a recipient begins with neither a letter nor a digit, Exim matches "<SENDER>" instead. */
+    /* For one domain, this is ^.*@(?:example\.com)(?!.)|^(?:\*@)?<, which matches "a@example.com".
+     * If a recipient begins with neither a letter nor a digit, Exim matches "<SENDER>" instead. */
     return regex_of_refusals(WAITING_DOMAINS, "^.*@(?:", ")(?!.)|^(?:\\*@)?<", "^");
 }

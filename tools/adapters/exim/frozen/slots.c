@@ -34,15 +34,29 @@
 
 enum { SLOTS_MAX = 16 }; /* a process that receives mail may call out to verify addresses */
 
+/* As held.keep in `slots`: the entry is free. The array begins zeroed, and this relies on a kept
+ * descriptor never being 0. An entry in use whose slot has no descriptor has a negative value. */
+enum { ENTRY_FREE = 0 };
+
 /* dlfunc has no place for data, so this is global. */
 static struct slot {
-    struct held_slot held;   /* the entry is free if held.keep is 0 */
+    struct held_slot held;   /* the entry is free if held.keep is ENTRY_FREE */
     char remote[TEXT_BYTES]; /* "ADDRESS PORT" of the receiver */
 } slots[SLOTS_MAX];
 static int64_t waited_ms;              /* the sum of all waits of this process */
 static char reported_host[HOST_BYTES]; /* whose reply was reported already; empty: none */
 
-/* The message of a child, over its attempts: see tools/adapters/lib/service/booking.h. */
+/* The message of a child, over its attempts: see tools/adapters/lib/service/booking.h.
+ *
+ *     state      fields                       entered by
+ *     no slot    no `unconnected`, !is_open   the start; slots_release_closed()
+ *     acquired   `unconnected` is the slot    slot_acquire(), which may reuse that slot
+ *     greeted    no `unconnected`, is_open    slot_on_smtp_greeting() with a connection
+ *
+ * Only "acquired" can have a due_key. It becomes counted_key when the greeting has counted the
+ * message. A message that is counted with its slot gets counted_key at once. counted_key outlasts
+ * the slot, so that the same limits do not count the message again. is_pipelining is set by a
+ * greeting's event without a connection, unless the state is "greeted", and is never cleared. */
 static struct {
     struct slot *unconnected; /* the slot that has had no connection yet; NULL: none */
     char host[HOST_BYTES];    /* of the last slot */
@@ -206,14 +220,15 @@ static void release_slot(const struct settings *settings, struct slot *slot) {
     (void)call_segment_and_log_errors(settings, &call, call_release);
     (void)close(call.held.keep);
 
-    slot->held.keep = 0;
+    slot->held.keep = ENTRY_FREE;
     if (slot == attempt.unconnected) {
         attempt.unconnected = NULL;
         attempt.due_key = 0;
     }
 }
 
-/* Will Exim have an event for the greeting? Not with TLS on connect, which uses other ports. */
+/* Will Exim have an event for the greeting? Not with TLS on connect, so trust only the usual ports
+ * without it: 25 for SMTP, 587 for submission, and 2525. The last word of `ends` is the port. */
 static bool can_count_at_greeting(const char *ends) {
     const char *port = strrchr(ends, ' ');
     if (!is_transport_process() || attempt.is_pipelining || port == NULL) {
@@ -260,6 +275,8 @@ static bool is_closed_now(const struct settings *settings, struct call *call) {
 
 /* Wait for a slot in slices of BURST_SLICE_MS, but only while the limit that refuses keeps giving
  * slots to others, and no limit is closed.
+ * @param take      its call.wait_ms is the whole wait on entry. It is then overwritten with each
+ *                  slice, because `function` reads its wait from there
  * @param function  acquires the slot
  * @return as `function` */
 static int wait_while_slots_turn_over(const struct settings *settings, struct attempt_call *take,
@@ -292,14 +309,14 @@ static int wait_while_slots_turn_over(const struct settings *settings, struct at
 static int acquire_for_new_mail(const struct settings *settings, struct attempt_call *take,
                                 int (*function)(struct call *)) {
     struct call *call = &take->call;
-    const int wait_ms = call->wait_ms;
+    const int whole_wait_ms = call->wait_ms;
     int result = SLOTSHARE_FULL;
 
     call->wait_ms = 0;
     if (call->why.would_admit) {
         result = call_segment_and_log_errors(settings, call, function);
     }
-    call->wait_ms = wait_ms;
+    call->wait_ms = whole_wait_ms;
 
     if (result != SLOTSHARE_FULL) {
         return result;
@@ -318,7 +335,12 @@ static int acquire_slot_with_wait(const struct settings *settings, struct attemp
         return result;
     }
 
-    /* Decide when the message is counted: it has been, or with the slot, or at the greeting. */
+    /* Decide when the message is counted:
+     *
+     *     is_counted    these limits have counted it  acquire only the connection
+     *     counts_later  at the greeting               acquire only the connection, and set due_key
+     *     neither       now, if a limit counts it     acquire both, and set counted_key
+     */
     const uint64_t key = call->limits.message_key;
     const bool is_counted = is_transport_process() && key != 0 && key == attempt.counted_key;
     const bool must_be_counted = key != 0 && !is_counted;
@@ -364,7 +386,7 @@ static bool can_reuse_slot(const struct slot *slot, const char *host, const char
 /* @return a free entry of `slots`; the end of that array if all are in use */
 static struct slot *find_unused_entry(void) {
     struct slot *slot = slots;
-    while (slot < slots + SLOTS_MAX && slot->held.keep != 0) {
+    while (slot < slots + SLOTS_MAX && slot->held.keep != ENTRY_FREE) {
         slot++;
     }
     return slot;
@@ -378,6 +400,8 @@ static bool is_capacity_gone(const struct settings *settings, struct call *expla
            !explained->limits.can_count_later;
 }
 
+/* First find a slot: that of the last address if it fits, or else a new one. Then put it into the
+ * box, and enter the state "acquired". */
 int slot_acquire(const struct settings *settings, const struct slotshare_connection *connection,
                  unsigned recipients, const char *ends) {
     const char *host = connection->host != NULL ? connection->host : "";
@@ -396,15 +420,17 @@ int slot_acquire(const struct settings *settings, const struct slotshare_connect
 
         const struct call call = {.connection = *connection, .recipients = recipients, .until = -1};
         struct attempt_call take = {.call = call};
-        struct attempt_call second_take = {.call = call};
+        struct attempt_call retake = {.call = call};
 
+        /* A call that fails leaves its `held` zeroed, so the entry then stays ENTRY_FREE. `retake`
+         * first gets the explanation of is_capacity_gone(), which its own acquisition replaces. */
         int result = acquire_slot_with_wait(settings, &take, can_count_at_greeting(ends));
         slot->held = take.call.held;
-        if (result == SLOTSHARE_OK && is_capacity_gone(settings, &second_take.call)) {
+        if (result == SLOTSHARE_OK && is_capacity_gone(settings, &retake.call)) {
             /* Wait again, and count the message with the slot this time. */
             release_slot(settings, slot);
-            result = acquire_slot_with_wait(settings, &second_take, /* may_count_later = */ false);
-            slot->held = second_take.call.held;
+            result = acquire_slot_with_wait(settings, &retake, /* may_count_later = */ false);
+            slot->held = retake.call.held;
         }
         if (result != SLOTSHARE_OK) {
             attempt.due_key = 0;
@@ -453,7 +479,7 @@ int slot_on_smtp_greeting(const struct settings *settings,
     const struct slot *slot = attempt.unconnected;
     if (slot == NULL || !process_has_connection_to(slot->remote)) {
         /* Either this is smtp:ehlo, which follows smtp:connect in an open session, or the event
-         * has come before its connection. */
+         * has come before its connection, which shows that Exim pipelines. */
         if (!attempt.is_pipelining) {
             attempt.is_pipelining = is_transport_process() && !attempt.is_open;
         }
@@ -545,7 +571,7 @@ static void wait_for_receiver_to_close(const struct slot *slot, const char *clos
 void slots_release_closed(const struct settings *settings,
                           const struct slotshare_connection *connection, const char *closed) {
     for (struct slot *slot = slots; slot < slots + SLOTS_MAX; slot++) {
-        if (slot->held.keep == 0 || process_has_connection_to(slot->remote)) {
+        if (slot->held.keep == ENTRY_FREE || process_has_connection_to(slot->remote)) {
             continue;
         }
 
