@@ -73,7 +73,7 @@ struct client {
 void client_append(struct client *client, const char *format, ...)
     __attribute__((format(printf, 2, 3)));
 
-/** Send, receive and answer as much as possible. */
+/** Send, receive and answer as much as possible. This can free the client. */
 void client_serve(struct service *service, struct client *client);
 
 /** Set the events of a client to wait for. Call it if the client got an answer outside of

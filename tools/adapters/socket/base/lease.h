@@ -95,7 +95,9 @@ void lease_tie(struct service *service, struct lease *lease, const struct connec
 void lease_end(struct service *service, struct lease *lease);
 
 /** Release what is over in a list: now, or when the connection has been closed by the receiver,
- * too, but at most 2 s after this side. @return the number of leases that are left */
+ * too. A connection that only the receiver has yet to close counts for at most 2 s after its lease
+ * is over. A tied one that is still open counts without a bound.
+ * @return the number of leases that are left */
 unsigned lease_sweep(struct service *service, struct lease **list);
 
 /**

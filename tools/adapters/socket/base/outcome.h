@@ -4,7 +4,8 @@
 #include "shm/monitor/mail/outcomes.h"
 #include "tools/adapters/socket/base/request.h"
 
-/** @param request  has the names of the connection, and perhaps the message, its age and the reply
+/** Record the outcome of one attempt.
+ * @param request  has the names of the connection, and perhaps the message, its age and the reply
  */
 void record_outcome(struct service *service, const struct request *request,
                     enum mail_outcome outcome);

@@ -21,13 +21,19 @@ struct request {
     int64_t wait_ms, waiters;
     int64_t age_ms;     /**< how long the delivery has been running, at least; 0: not given */
     int64_t recipients; /**< the number of recipients of the message; 0: not given */
-    int64_t until_exit, untied, sends, attempt, equal, burst; /**< nonzero: yes */
-    int64_t queued_ms;                                        /**< age of the message */
-    int64_t staged;    /**< the client counts quotas before the data, and reports the outcome */
-    int64_t is_retry;  /**< a receiver has deferred the message before */
-    int64_t stage;     /**< of "send": a flag of enum slotshare_counting; 0: both stages */
-    int64_t outcome;   /**< an enum mail_outcome; MAIL_OUTCOMES: not given */
-    bool needs_limits; /**< the mail also waits on a host without a segment */
+    /* The next six are flags, for which the parser stores an int64_t. Nonzero: yes. */
+    int64_t until_exit; /**< the slot lasts until the client's process ends */
+    int64_t untied;     /**< of "give": release the client's slots that are tied to no connection */
+    int64_t sends;      /**< count a message together with the slot */
+    int64_t attempt;    /**< the connection is one attempt to deliver one message */
+    int64_t equal;      /**< the host may be used although the mail waits for another one */
+    int64_t burst;      /**< it is new mail, which waits in slices of BURST_SLICE_MS */
+    int64_t queued_ms;  /**< age of the message */
+    int64_t staged;     /**< the client counts quotas before the data, and reports the outcome */
+    int64_t is_retry;   /**< a receiver has deferred the message before */
+    int64_t stage;      /**< of "send": a flag of enum slotshare_counting; 0: both stages */
+    int64_t outcome;    /**< an enum mail_outcome; MAIL_OUTCOMES: not given */
+    bool needs_limits;  /**< the mail also waits on a host without a segment */
     const struct request_hooks *hooks; /**< NULL: the client has written this request itself */
 };
 

@@ -85,6 +85,8 @@ static bool add_connection(const struct inet_diag_msg *found, void *arg) {
     const uint16_t local_port = ntohs(found->id.idiag_sport);
     const uint16_t remote_port = ntohs(found->id.idiag_dport);
 
+    /* The kernel does not report who has opened a connection, so guess that from the ports. An
+     * outgoing one from a low port to a higher one is missed. */
     const bool is_incoming = local_port <= remote_port && local_port < FIRST_CLIENT_PORT;
     if (is_incoming) {
         return true;

@@ -48,6 +48,6 @@ int redis_retry_pending_leases(struct service *service);
  * @return false: it has none any more, or takes too long */
 bool redis_drain_before_exit(struct service *service);
 
-/** End the wait of a client that does not need the answer any more.
+/** End the wait of a client that does not need the answer any more. It must have a pending lease.
  * @param impatient  it has waited too long */
 void redis_cancel_pending_lease(struct service *service, struct client *client, bool impatient);

@@ -5,11 +5,13 @@
  * groups, which docs/internals/kumomta-requests.md lists:
  *
  * - Leases. KumoMTA acquires one before it connects, extends it before each message, and releases
- * it at the end. It chooses the lease's name and id. A lease with a name of slotshare holds slots.
+ *   it at the end. It chooses the lease's name and id. A lease with a name of slotshare holds
+ *   slots.
  * - Requests that only our Lua module (slotshare.lua) sends.
  * - Commands with which any Redis client sets up its connection.
  *
- * The table bounds the number of words, so each function can index them without a check.
+ * The table bounds the number of words, so each function can index the required ones without a
+ * check.
  */
 #include <hiredis.h>
 #include <inttypes.h>

@@ -82,7 +82,7 @@ static int count_message_with_slots(slotshare *handle, struct name_entry *entry,
             entry->refusing_slot = index;
             return result;
         }
-        entry->refusing_slot = first;
+        entry->refusing_slot = first; /* as before: only a refusal changes where to begin */
     }
     return SLOTSHARE_OK;
 }
@@ -135,76 +135,99 @@ static void answer_announced_mail(struct service *service, struct client *client
                              retry_s, refill_s);
 }
 
-/* Return the delay for a message that a rate limit has refused. A delay of idle_s flushes the
- * ready queue. */
-static double note_refusal_and_choose_delay_s(struct service *service, struct name_entry *entry,
-                                              struct ready_queue *queue,
-                                              const struct lease_name *parts,
-                                              const struct slotshare_explanation *why,
-                                              const uint64_t *retry_ms) {
+/* A request to let messages leave a ready queue. */
+struct departure {
+    const char *name; /* of the throttle, without its rate */
+    enum name_kind kind;
+    const struct lease_name *parts; /* `name`, parsed */
+    double quantity;                /* how many messages; a fraction counts as a whole one */
+    /* Where the steps pass a refusal on to each other. */
+    struct slotshare_explanation *why; /* the limit that has refused; count 0: unknown */
+    uint64_t *retry_ms;                /* as from slotshare_message(); UINT64_MAX: unknown */
+};
+
+/* Count the messages, until one is refused. @return as slotshare_message() */
+static int count_messages(struct service *service, const struct departure *departure,
+                          struct name_entry *entry, const struct lease *lease) {
+    int result = SLOTSHARE_OK;
+    for (double counted = 0; counted < departure->quantity && result == SLOTSHARE_OK; counted++) {
+        result = count_message_with_slots(service->segment.handle, entry, &lease->slots,
+                                          departure->retry_ms);
+    }
+    return result;
+}
+
+/* Delay messages for which there is no lease with slots of the current segment. */
+static void delay_without_lease(struct service *service, struct client *client, const char *name) {
+    service_handle_error(service, SLOTSHARE_ESTALE);
+    names_log_why_mail_waits(service, name,
+                             "no slot has this name: unless this service has just "
+                             "started, use it in additional_connection_limits, too");
+    append_delay(client, DEFAULT_DELAY_S);
+}
+
+/* Log why the messages could not be counted, and delay them.
+ * @param result  SLOTSHARE_FULL if a rate limit has refused, or an error */
+static void delay_refused_messages(struct service *service, struct client *client,
+                                   const struct departure *departure, struct name_entry *entry,
+                                   struct ready_queue *queue, int result) {
+    struct slotshare_explanation *why = departure->why;
+
+    service_handle_error(service, result);
+    const char *reason = names_explain_refusal(service, result, why);
+    names_log_why_mail_waits(service, departure->name, reason);
+    if (result != SLOTSHARE_FULL) {
+        append_delay(client, DEFAULT_DELAY_S);
+        return;
+    }
+
     if (entry->refused_at == 0) {
         entry->refused_at = service_clock();
     }
     if (ready_queue_flush_if_due_after_refusal(service, queue, entry->leases)) {
-        return (double)parts->idle_s;
+        append_delay(client, (double)departure->parts->idle_s);
+        return;
     }
 
     const struct slotshare_limit *limit = why->count > 0 ? why->counter : NULL;
-    return choose_retry_delay_s(entry, limit, *retry_ms);
+    append_delay(client, choose_retry_delay_s(entry, limit, *departure->retry_ms));
 }
 
-/* Count messages that are about to leave a ready queue, or delay them. Never answer with an
- * error, because KumoMTA would count a failed delivery.
- * @param why, retry_ms  storage for the reason and the duration of a refusal */
-static void count_or_delay_messages(struct service *service, struct client *client,
-                                    const char *name, enum name_kind kind,
-                                    const struct lease_name *parts, double quantity,
-                                    struct slotshare_explanation *why, uint64_t *retry_ms) {
-    struct name_entry *entry = *names_find_link(service, name);
+/* Count messages that are about to leave a ready queue, or delay them. A delay of idle_s flushes
+ * that queue. Never answer with an error, because KumoMTA would count a failed delivery. */
+static void answer_departure(struct service *service, struct client *client,
+                             const struct departure *departure) {
+    struct name_entry *entry = *names_find_link(service, departure->name);
     const struct lease *lease = NULL;
-    if (kind == NAME_SLOT && entry != NULL) {
+    if (departure->kind == NAME_SLOT && entry != NULL) {
         lease = find_counting_lease(service, entry->leases, client->pid);
     }
     if (service->segment.handle == NULL) {
         append_delay(client, DEFAULT_DELAY_S);
         return;
     }
-
-    struct ready_queue *queue = NULL;
-    if (lease != NULL) {
-        queue = ready_queue_find_and_update(service, client->pid, parts, entry->leases, SILENT_MS);
+    if (lease == NULL) {
+        delay_without_lease(service, client, departure->name);
+        return;
     }
+
+    struct ready_queue *queue = ready_queue_find_and_update(service, client->pid, departure->parts,
+                                                            entry->leases, SILENT_MS);
     if (queue != NULL && ready_queue_flush_if_due(service, queue, entry->leases)) {
-        append_delay(client, (double)parts->idle_s);
+        append_delay(client, (double)departure->parts->idle_s);
         return;
     }
 
-    int result = lease != NULL ? SLOTSHARE_OK : SLOTSHARE_ESTALE;
-    for (double i = 0; i < quantity && result == SLOTSHARE_OK; i++) {
-        result = count_message_with_slots(service->segment.handle, entry, &lease->slots, retry_ms);
-    }
-    if (result == SLOTSHARE_OK) {
-        entry->refused_at = 0;
-        ready_queue_note_sent(queue, entry->leases);
-        append_cl_throttle_reply(client, /* throttled = */ false, /* capacity = */ 1,
-                                 /* remaining = */ 0, NO_RETRY, /* refill_s = */ 0);
+    const int result = count_messages(service, departure, entry, lease);
+    if (result != SLOTSHARE_OK) {
+        delay_refused_messages(service, client, departure, entry, queue, result);
         return;
     }
 
-    service_handle_error(service, result);
-    const char *reason = "no slot has this name: unless this service has just "
-                         "started, use it in additional_connection_limits, too";
-    if (lease != NULL) {
-        reason = names_explain_refusal(service, result, why);
-    }
-    names_log_why_mail_waits(service, name, reason);
-
-    if (result == SLOTSHARE_FULL) {
-        append_delay(client,
-                     note_refusal_and_choose_delay_s(service, entry, queue, parts, why, retry_ms));
-    } else {
-        append_delay(client, DEFAULT_DELAY_S);
-    }
+    entry->refused_at = 0;
+    ready_queue_note_sent(queue, entry->leases);
+    append_cl_throttle_reply(client, /* throttled = */ false, /* capacity = */ 1,
+                             /* remaining = */ 0, NO_RETRY, /* refill_s = */ 0);
 }
 
 /* Answer a throttle that has one of slotshare's names. KumoMTA asks this before each message.
@@ -229,7 +252,15 @@ static bool answer_if_slotshare_name(struct service *service, struct client *cli
     } else if (quantity > QUANTITY_MAX) {
         redis_append_error(client, "at most 1000 messages can be counted in one request");
     } else {
-        count_or_delay_messages(service, client, name, kind, &parts, quantity, &why, &retry_ms);
+        const struct departure departure = {
+            .name = name,
+            .kind = kind,
+            .parts = &parts,
+            .quantity = quantity,
+            .why = &why,
+            .retry_ms = &retry_ms,
+        };
+        answer_departure(service, client, &departure);
     }
     return true;
 }
@@ -238,15 +269,51 @@ static bool answer_if_slotshare_name(struct service *service, struct client *cli
 #define ROUNDING_ERROR 1e-6
 #define REFILL_MAX_MS 1e15
 
+/* Parse the four numbers of a request. @return false: one is invalid or out of range */
+static bool parse_rate(char **word, double *burst, double *count, double *seconds,
+                       double *quantity) {
+    return key_value_parse_number(word[WORD_BURST], 0, RATE_NUMBER_MAX, burst) &&
+           key_value_parse_number(word[WORD_COUNT], 1, RATE_NUMBER_MAX, count) &&
+           key_value_parse_number(word[WORD_SECONDS], 1, RATE_NUMBER_MAX, seconds) &&
+           key_value_parse_number(word[WORD_QUANTITY], 0, RATE_NUMBER_MAX, quantity);
+}
+
+/* A throttle of KumoMTA's own uses the generic cell rate algorithm. Its whole state is the time at
+ * which it is refilled, and each unit that it admits puts that time off by unit_ms. */
+struct own_throttle {
+    struct name_entry *entry; /* has that time */
+    double unit_ms;
+    const double *burst;    /* how many units it admits at once, besides the first */
+    const double *quantity; /* how many units the request asks for */
+};
+
+/* Admit or throttle a request to a throttle of KumoMTA's own, and answer. */
+static void answer_own_throttle(struct client *client, const struct own_throttle *throttle) {
+    struct name_entry *entry = throttle->entry;
+    const double unit_ms = throttle->unit_ms;
+
+    const double used = fmax(entry->refilled_at - now_ms(), 0) / unit_ms;
+    const double left = *throttle->burst + 1 - used - *throttle->quantity;
+    const bool throttled = left < -ROUNDING_ERROR;
+    if (!throttled) {
+        entry->refilled_at = now_ms() + (used + *throttle->quantity) * unit_ms;
+    }
+
+    /* A request that is throttled uses nothing. */
+    const double capacity = *throttle->burst + 1;
+    const double unused = throttled ? left + *throttle->quantity : left;
+    const double remaining = floor(fmax(unused, 0) + ROUNDING_ERROR);
+    const double retry_s = throttled ? ceil(-left * unit_ms / 1000) : NO_RETRY;
+    const double refill_s = ceil(fmax(entry->refilled_at - now_ms(), 0) / 1000);
+    append_cl_throttle_reply(client, throttled, capacity, remaining, retry_s, refill_s);
+}
+
 void answer_cl_throttle(struct service *service, struct client *client, char **word) {
     double burst = 0;
     double count = 0;
     double seconds = 0;
     double quantity = 0;
-    if (!key_value_parse_number(word[WORD_BURST], 0, RATE_NUMBER_MAX, &burst) ||
-        !key_value_parse_number(word[WORD_COUNT], 1, RATE_NUMBER_MAX, &count) ||
-        !key_value_parse_number(word[WORD_SECONDS], 1, RATE_NUMBER_MAX, &seconds) ||
-        !key_value_parse_number(word[WORD_QUANTITY], 0, RATE_NUMBER_MAX, &quantity)) {
+    if (!parse_rate(word, &burst, &count, &seconds, &quantity)) {
         redis_append_error(client, "not a rate");
         return;
     }
@@ -254,8 +321,6 @@ void answer_cl_throttle(struct service *service, struct client *client, char **w
         return;
     }
 
-    /* It is a throttle of KumoMTA's own. Its whole state is the time at which it is refilled, and
-     * each unit that it admits puts that time off by unit_ms. */
     const double unit_ms = seconds * 1000 / count;
     if ((burst + 1) * unit_ms > REFILL_MAX_MS) {
         redis_append_error(client, "not a rate: too slow");
@@ -267,18 +332,7 @@ void answer_cl_throttle(struct service *service, struct client *client, char **w
         return;
     }
 
-    const double used = fmax(entry->refilled_at - now_ms(), 0) / unit_ms;
-    const double left = burst + 1 - used - quantity;
-    const bool throttled = left < -ROUNDING_ERROR;
-    if (!throttled) {
-        entry->refilled_at = now_ms() + (used + quantity) * unit_ms;
-    }
-
-    /* A request that is throttled uses nothing. */
-    const double capacity = burst + 1;
-    const double unused = throttled ? left + quantity : left;
-    const double remaining = floor(fmax(unused, 0) + ROUNDING_ERROR);
-    const double retry_s = throttled ? ceil(-left * unit_ms / 1000) : NO_RETRY;
-    const double refill_s = ceil(fmax(entry->refilled_at - now_ms(), 0) / 1000);
-    append_cl_throttle_reply(client, throttled, capacity, remaining, retry_s, refill_s);
+    const struct own_throttle throttle = {
+        .entry = entry, .unit_ms = unit_ms, .burst = &burst, .quantity = &quantity};
+    answer_own_throttle(client, &throttle);
 }

@@ -5,8 +5,9 @@
  *
  * 1. Expand the site's pattern: "(mx1|mx2).in?.example.net" means four hosts.
  * 2. Collect the counters of each host and domain, each counter once (struct search).
- * 3. Acquire them. One slot holds at most SLOTSHARE_COUNTERS_MAX counters, so they are divided into
- *    batches, with one slot for each. If a batch is refused, the earlier ones are released.
+ * 3. Acquire them. One slot holds at most SLOTSHARE_COUNTERS_MAX counters of connections, and as
+ *    many of rates. So they are divided into batches, with one slot for each. If a batch is
+ *    refused, the earlier ones are released.
  */
 #include "tools/adapters/socket/kumomta/site.h"
 
@@ -25,7 +26,12 @@
 enum { HOST_BYTES = SLOTSHARE_DOMAIN_MAX + 1 };
 
 /* Results of this file's own. The same functions also return results of the library, so these are
- * aliases of library results. */
+ * aliases of library results, chosen so that a caller need not tell the two apart:
+ *
+ * - The lookups slotshare_counters_find() and slotshare_explain() acquire nothing, so
+ * SLOTSHARE_FULL is free to mean the end of the hosts.
+ * - A host whose name the library rejects is unusable like one that this file rejects.
+ * - TOO_MANY ends the search like any other error, and site_acquire() returns it. */
 enum {
     NO_MORE_HOSTS = SLOTSHARE_FULL,
     UNUSABLE_HOST = SLOTSHARE_ENAME, /* no configuration can have its name, or it is skipped */
@@ -61,47 +67,80 @@ static bool is_end_of_label(char c) {
     return c == '\0' || c == '.' || c == ',';
 }
 
-/* Write one of the hosts that a pattern means. Each label of the pattern is "a" or "(a|b)", and a
- * "?" after it makes it optional. `number` is read as a mixed-radix number, with one digit for
- * each label that chooses among its alternatives.
+/* One label of a pattern: "a" or "(a|b)", and perhaps a "?". It points into the pattern. */
+struct label {
+    const char *text, *end; /* the alternatives, without parentheses */
+    const char *separator;  /* what follows the whole label */
+    bool is_group;          /* it has parentheses */
+    bool is_optional;       /* it has a "?" */
+};
+
+/* Parse the label at the beginning of a pattern. @return false: it is empty, or lacks its ")" */
+static bool parse_label(const char *pattern, struct label *label) {
+    label->is_group = *pattern == '(';
+    if (label->is_group) {
+        label->text = pattern + 1;
+        label->end = strchr(label->text, ')');
+    } else {
+        label->text = pattern;
+        label->end = pattern + strcspn(pattern, ".,?()|");
+    }
+    if (label->end == NULL || label->end == label->text) {
+        return false;
+    }
+
+    const char *suffix = label->is_group ? label->end + 1 : label->end;
+    label->is_optional = *suffix == '?';
+    label->separator = label->is_optional ? suffix + 1 : suffix;
+    return true;
+}
+
+/* Remove the lowest digit from *number, and let it choose an alternative of the label. An optional
+ * label has one more choice, which omits it.
+ * @param size  gets the length of the alternative; 0: the label is omitted
+ * @return where the alternative begins */
+static const char *choose_alternative(const struct label *label, unsigned *number, size_t *size) {
+    const unsigned alternatives = count_alternatives(label->text, label->end);
+    const unsigned choices = label->is_optional ? alternatives + 1 : alternatives;
+    const unsigned choice = *number % choices;
+    *number /= choices;
+
+    const char *text = label->text;
+    if (choice < alternatives) {
+        for (unsigned i = 0; i < choice; i++) {
+            text = strchr(text, '|') + 1;
+        }
+    }
+    const char *delimiters = label->is_group ? "|)" : ".,?";
+    *size = choice == alternatives ? 0 : strcspn(text, delimiters);
+    return text;
+}
+
+/* Write one of the hosts that a pattern means. `number` is read as a mixed-radix number, with one
+ * digit for each label, the lowest first. For "(a|b).c?.net", the numbers 0 to 3 give a.c.net,
+ * b.c.net, a.net and b.net.
  * @return SLOTSHARE_OK; NO_MORE_HOSTS: `number` is too high; UNUSABLE_HOST: not a pattern */
 static int expand_host_pattern(const char *pattern, unsigned number, char host[HOST_BYTES]) {
     size_t length = 0;
 
     while (*pattern != '\0' && *pattern != ',') {
-        /* Find the text of the label, and what follows it. */
-        const bool is_group = *pattern == '(';
-        const char *label = is_group ? pattern + 1 : pattern;
-        const char *label_end = is_group ? strchr(label, ')') : label + strcspn(label, ".,?()|");
-        if (label_end == NULL || label_end == label) {
+        struct label label;
+        if (!parse_label(pattern, &label)) {
             return UNUSABLE_HOST;
         }
-        const char *suffix = is_group ? label_end + 1 : label_end;
-        const bool is_optional = *suffix == '?';
-        const char *separator = is_optional ? suffix + 1 : suffix;
 
-        /* Choose an alternative. An optional label has one more choice, which omits it. */
-        const unsigned alternatives = count_alternatives(label, label_end);
-        const unsigned choices = is_optional ? alternatives + 1 : alternatives;
-        const unsigned choice = number % choices;
-        number /= choices;
-        if (choice < alternatives) {
-            for (unsigned i = 0; i < choice; i++) {
-                label = strchr(label, '|') + 1;
-            }
-        }
-        const char *delimiters = is_group ? "|)" : ".,?";
-        const size_t size = choice == alternatives ? 0 : strcspn(label, delimiters);
-        if (!is_end_of_label(*separator) || length + 1 + size >= HOST_BYTES) {
+        size_t size;
+        const char *text = choose_alternative(&label, &number, &size);
+        if (!is_end_of_label(*label.separator) || length + 1 + size >= HOST_BYTES) {
             return UNUSABLE_HOST;
         }
 
         if (length > 0 && size > 0) {
             host[length++] = '.';
         }
-        memcpy(host + length, label, size);
+        memcpy(host + length, text, size);
         length += size;
-        pattern = *separator == '.' ? separator + 1 : separator;
+        pattern = *label.separator == '.' ? label.separator + 1 : label.separator;
     }
 
     host[length] = '\0';
@@ -148,6 +187,17 @@ static int host_iterator_next(struct host_iterator *hosts, char host[HOST_BYTES]
     return NO_MORE_HOSTS;
 }
 
+/* Has the iterator been advanced or finished? */
+static bool host_iterator_is_used(const struct host_iterator *hosts) {
+    return hosts->steps != 0;
+}
+
+/* Leave an iterator without further hosts. It then counts as used, even if it never had a host. */
+static void host_iterator_finish(struct host_iterator *hosts) {
+    hosts->steps = 1;
+    hosts->pattern = NULL;
+}
+
 static bool host_is_in_list(const char *list, const char *host) {
     struct host_iterator hosts = host_iterator_begin(list);
     char other[HOST_BYTES];
@@ -185,8 +235,8 @@ struct search {
     const char *skip;         /* as in site_acquire() */
     slotshare_counters first; /* the counters of the first host; count 0: there was none yet */
     struct counter_set connections, rates;
-    struct counter_id
-        spare; /* a counter of connections without a limit, to fill a batch that has none */
+    /* A counter of connections without a limit, to fill a batch that has none. */
+    struct counter_id spare;
     bool has_spare;
     bool limited; /* some host has a limit */
     /* slotshare_message() finds limits by the names in a slot. The hosts and domains of a site can
@@ -335,54 +385,80 @@ static bool is_skipped_and_closed(const struct search *search,
            waiting_is_futile(search->handle, &search->to, why, SITE_ONLY_IF_CLOSED);
 }
 
-/* Add the limits of another host. A host without limits gets no counters, because receivers choose
- * the names of their hosts, and could fill the table.
- * @return SLOTSHARE_OK; UNUSABLE_HOST; TOO_MANY; an error of the library */
-static int add_limits_of_host(struct search *search) {
-    const bool is_first = search->first.count == 0;
-    struct slotshare_explanation why;
-    slotshare_counters counters;
-    int result;
-
-    /* Find the first counters before any explanation, to notice if limits change meanwhile. */
-    if (is_first) {
-        result = slotshare_counters_find(search->handle, &search->to, &counters);
-        if (result != SLOTSHARE_OK) {
-            return result;
-        }
-    }
-
-    result = slotshare_explain(search->handle, &search->to, &why);
+/* Add the counters of a host and the names for its messages.
+ * @return SLOTSHARE_OK; TOO_MANY */
+static int add_counters_and_names(struct search *search, const slotshare_counters *counters,
+                                  const struct slotshare_explanation *why, bool is_first_host) {
+    const int result = add_counters(search, counters, why, is_first_host);
     if (result != SLOTSHARE_OK) {
         return result;
     }
-    if (!is_first && !has_limit(&why)) {
-        return SLOTSHARE_OK;
+    return add_names_for_message_limits(search, counters, why);
+}
+
+static void note_if_limited(struct search *search, const struct slotshare_explanation *why) {
+    if (!search->limited) {
+        search->limited = has_limit(why);
     }
-    if (is_skipped_and_closed(search, &why)) {
+}
+
+/* The first usable host gets counters even if it has no limit. They are found before any
+ * explanation, so that a later host notices if the limits change meanwhile. */
+static int add_first_host(struct search *search, struct slotshare_explanation *why,
+                          slotshare_counters *counters) {
+    int result = slotshare_counters_find(search->handle, &search->to, counters);
+    if (result != SLOTSHARE_OK) {
+        return result;
+    }
+    result = slotshare_explain(search->handle, &search->to, why);
+    if (result != SLOTSHARE_OK) {
+        return result;
+    }
+    if (is_skipped_and_closed(search, why)) {
         return UNUSABLE_HOST;
     }
-    if (!search->limited) {
-        search->limited = has_limit(&why);
-    }
 
-    if (is_first) {
-        search->first = counters;
-    } else {
-        result = slotshare_counters_find(search->handle, &search->to, &counters);
-        if (result != SLOTSHARE_OK) {
-            return result;
-        }
-        if (counters.rules != search->first.rules) {
-            return SLOTSHARE_ESTALE;
-        }
-    }
+    note_if_limited(search, why);
+    search->first = *counters;
+    return add_counters_and_names(search, counters, why, /* is_first_host = */ true);
+}
 
-    result = add_counters(search, &counters, &why, is_first);
+/* A further host without limits gets no counters, because receivers choose the names of their
+ * hosts, and could fill the table. */
+static int add_further_host(struct search *search, struct slotshare_explanation *why,
+                            slotshare_counters *counters) {
+    int result = slotshare_explain(search->handle, &search->to, why);
     if (result != SLOTSHARE_OK) {
         return result;
     }
-    return add_names_for_message_limits(search, &counters, &why);
+    if (!has_limit(why)) {
+        return SLOTSHARE_OK;
+    }
+    if (is_skipped_and_closed(search, why)) {
+        return UNUSABLE_HOST;
+    }
+
+    note_if_limited(search, why);
+    result = slotshare_counters_find(search->handle, &search->to, counters);
+    if (result != SLOTSHARE_OK) {
+        return result;
+    }
+    if (counters->rules != search->first.rules) {
+        return SLOTSHARE_ESTALE;
+    }
+    return add_counters_and_names(search, counters, why, /* is_first_host = */ false);
+}
+
+/* Add the limits of the host in search->to.
+ * @return SLOTSHARE_OK; UNUSABLE_HOST; TOO_MANY; an error of the library */
+static int add_limits_of_host(struct search *search) {
+    struct slotshare_explanation why;
+    slotshare_counters counters;
+
+    if (search->first.count == 0) {
+        return add_first_host(search, &why, &counters);
+    }
+    return add_further_host(search, &why, &counters);
 }
 
 /* Add the limits of a domain with each host of the site, or without a host if none is usable. */
@@ -435,12 +511,14 @@ void site_choose_host(slotshare *handle, const struct slotshare_connection *to,
     }
 }
 
-/* Explain a connection to each host of its site in turn, or to no host if there is none.
+/* Explain a connection to each host of its site in turn, or to no host if there is none. Hosts
+ * beyond the bound of host_iterator_next() are left out, so the callers then answer from a part of
+ * the site. site_acquire() gives such a site no slot at all.
  * @param to  its host is set to `host`, or NULL. @return false: there are no more */
 static bool explain_next_host_of_site(slotshare *handle, struct host_iterator *hosts,
                                       struct slotshare_connection *to, char host[HOST_BYTES],
                                       struct slotshare_explanation *why) {
-    const bool is_first_call = hosts->steps == 0;
+    const bool is_first_call = !host_iterator_is_used(hosts);
 
     to->host = host;
     while (host_iterator_next(hosts, host) == SLOTSHARE_OK) {
@@ -449,10 +527,8 @@ static bool explain_next_host_of_site(slotshare *handle, struct host_iterator *h
         }
     }
 
-    /* Make sure that the next call finds no host, and does not take itself for the first. */
     to->host = NULL;
-    hosts->steps = 1;
-    hosts->pattern = NULL;
+    host_iterator_finish(hosts);
     return is_first_call && slotshare_explain(handle, to, why) == SLOTSHARE_OK;
 }
 
@@ -636,44 +712,64 @@ static int acquire_batch(const struct search *search, const slotshare_counters *
     return result;
 }
 
-/* Acquire the counters in batches, or none. Rates come last, because a release does not undo them.
- */
+_Static_assert(2 * SLOTSHARE_COUNTERS_MAX <= SLOTSHARE_LIMITS_MAX,
+               "a batch must have room for its counters of connections and of rates");
+
+/* Return how many slots will count a message: one for each naming. But each slot needs a counter of
+ * connections. Any number of them can use the spare for that. */
+static unsigned count_named_slots(const struct search *search) {
+    if (search->has_spare) {
+        return search->naming_count;
+    }
+    return MIN(search->naming_count, search->connections.count);
+}
+
+/* Is a counter left, or a naming without a slot? */
+static bool needs_another_batch(const struct search *search, unsigned next_connection,
+                                unsigned next_rate, const struct site_slots *acquired) {
+    if (next_connection < search->connections.count || next_rate < search->rates.count) {
+        return true;
+    }
+    return acquired->count < acquired->counting;
+}
+
+/* Fill an empty batch with the next counters: up to SLOTSHARE_COUNTERS_MAX of connections, and as
+ * many of rates. Rates come only after all connections, because a release does not undo them.
+ * @param next_connection, next_rate  the first counters that are in no batch yet; are advanced
+ * @param more_namings  later batches have namings, and need a counter of connections each */
+static void build_batch(const struct search *search, unsigned *next_connection, unsigned *next_rate,
+                        bool more_namings, slotshare_counters *batch) {
+    const unsigned max_connections = more_namings ? 1 : SLOTSHARE_COUNTERS_MAX;
+    const uint16_t connections =
+        fill_counter_batch(batch, &search->connections, next_connection, max_connections);
+    if (connections == 0 && search->has_spare) { /* a slot cannot consist of rates alone */
+        batch->counter[0].index = search->spare.index;
+        batch->counter[batch->count++].generation = search->spare.generation;
+    }
+
+    const bool only_rates_left = *next_connection == search->connections.count && !more_namings;
+    if (only_rates_left) {
+        batch->rates = fill_counter_batch(batch, &search->rates, next_rate, SLOTSHARE_COUNTERS_MAX);
+    } else {
+        batch->rates = 0;
+    }
+}
+
+/* Acquire all counters in batches, or none. Each batch adds a slot to `out`, so out->count is the
+ * index of the next one. The first out->counting batches carry the names of the namings, and the
+ * rest those of the first host. */
 static int acquire_in_batches(const struct search *search, int wanted, struct site_slots *out) {
     unsigned next_connection = 0;
     unsigned next_rate = 0;
     int result = SLOTSHARE_OK;
 
-    /* Each naming needs a slot, and each slot a counter of connections. Any number of slots can
-     * use the spare for that. */
-    if (search->has_spare) {
-        out->counting = search->naming_count;
-    } else {
-        out->counting = MIN(search->naming_count, search->connections.count);
-    }
-
-    while (next_connection < search->connections.count || next_rate < search->rates.count ||
-           out->count < out->counting) {
+    out->counting = count_named_slots(search);
+    while (needs_another_batch(search, next_connection, next_rate, out)) {
         const bool more_namings = out->count + 1 < out->counting;
         slotshare_counters batch =
             out->count < out->counting ? search->naming[out->count].names : search->first;
         batch.count = 0;
-
-        /* Leave counters for the further namings. A slot cannot consist of rate limits alone. */
-        const unsigned max_connections = more_namings ? 1 : SLOTSHARE_COUNTERS_MAX;
-        const uint16_t connections =
-            fill_counter_batch(&batch, &search->connections, &next_connection, max_connections);
-        if (connections == 0 && search->has_spare) {
-            batch.counter[0].index = search->spare.index;
-            batch.counter[batch.count++].generation = search->spare.generation;
-        }
-
-        const bool only_rates_left = next_connection == search->connections.count && !more_namings;
-        if (only_rates_left) {
-            batch.rates =
-                fill_counter_batch(&batch, &search->rates, &next_rate, SLOTSHARE_COUNTERS_MAX);
-        } else {
-            batch.rates = 0;
-        }
+        build_batch(search, &next_connection, &next_rate, more_namings, &batch);
 
         result = acquire_batch(search, &batch, wanted, out);
         if (result != SLOTSHARE_OK) {
