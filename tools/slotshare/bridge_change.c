@@ -51,6 +51,10 @@ static void print_config_is_committed(const char *file, const char *state, const
 
 enum { UNDECIDED = -1 }; /* in place of an exit status: the change is not committed yet */
 
+static bool is_decided(int outcome) {
+    return outcome >= EX_OK; /* only UNDECIDED is negative */
+}
+
 enum { VERSION_OF_FILE = 0 }; /* in place of a version: the change is a reloaded file */
 
 /* A change that the bridge has accepted, and that is still to be committed. */
@@ -109,14 +113,21 @@ static void print_stage_of_change(const json_t *pending) {
     }
 }
 
+/* Print that a reload waits for the change `pending`, and the stage of that change. */
+static void print_postponed_reload(const json_t *pending) {
+    puts("later: another change is promised already, and comes first; the file is read again "
+         "after it. That one is");
+    print_stage_of_change(pending);
+}
+
 /* Print why a change is still pending when the time to wait is over. Return the exit status. */
 static int print_uncommitted_change(const json_t *status, const struct accepted_change *accepted) {
     const json_t *pending = json_object_get(status, "pending");
     if (reload_is_postponed(status, accepted)) {
-        puts("later: another change is promised already, and comes first; the file is read again "
-             "after it. That one is");
+        print_postponed_reload(pending);
+    } else {
+        print_stage_of_change(pending);
     }
-    print_stage_of_change(pending);
     print_what_change_waits_for(pending);
 
     const bool is_local_file = accepted->version == VERSION_OF_FILE && !accepted->pushed;
@@ -189,20 +200,19 @@ static int wait_until_committed(const struct bridge_client *client,
     for (;;) {
         json_t *status = NULL;
         const int timeout_ms = bridge_answer_timeout_ms(deadline - clock_ms());
-        int exit_status = ask_bridge_with_timeout(client, timeout_ms,
-                                                  json_pack("{s:s}", "command", "status"), &status);
+        const int exit_status = ask_bridge_with_timeout(
+            client, timeout_ms, json_pack("{s:s}", "command", "status"), &status);
         if (exit_status != EX_OK) {
             return exit_status;
         }
 
-        /* UNDECIDED is below all exit statuses. */
-        exit_status = print_outcome_of_change(status, accepted);
-        if (exit_status < EX_OK && clock_ms() >= deadline) {
-            exit_status = print_uncommitted_change(status, accepted);
+        int outcome = print_outcome_of_change(status, accepted);
+        if (!is_decided(outcome) && clock_ms() >= deadline) {
+            outcome = print_uncommitted_change(status, accepted);
         }
         json_decref(status);
-        if (exit_status >= EX_OK) {
-            return exit_status;
+        if (is_decided(outcome)) {
+            return outcome;
         }
 
         (void)poll(NULL, 0, POLL_MS);
@@ -250,16 +260,20 @@ static bool is_shared_rate_limit(const struct conf_limit *limit) {
     return limit->seconds > 0 && !conf_is_per_node(limit->option);
 }
 
+static bool has_shared_rate_limit(const struct conf *conf) {
+    bool found = false;
+    for (size_t i = 0; i < conf->limits; i++) {
+        if (!found && is_shared_rate_limit(&conf->limit[i])) {
+            found = true;
+        }
+    }
+    return found;
+}
+
 /* Return whether the file has a quota, and the node has or gets a part of a shared rate limit. A
  * witness has none. */
 static bool node_has_part_of_quota(const struct conf *conf, const char *node) {
-    bool shares_rate = false;
-    for (size_t i = 0; i < conf->limits; i++) {
-        if (!shares_rate && is_shared_rate_limit(&conf->limit[i])) {
-            shares_rate = true;
-        }
-    }
-
+    const bool shares_rate = has_shared_rate_limit(conf);
     const struct conf_member *member = conf_member_find(conf, node);
     if (!shares_rate || conf_longest_window(conf) <= CONF_SECONDS_STORED) {
         return false;
@@ -279,8 +293,18 @@ static void warn_of_member_change_cost(const struct bridge_client *client, const
     conf_free(conf);
 }
 
-/* What is between two differences in the text from conf_describe_differences(). */
+/* ---- the list of differences ----
+ *
+ * The bridge sends what a change does as one text from conf_describe_differences(), such as
+ *   limit of [host "a"] 5 -> -1, member mta4 added
+ * For a terminal, the functions below lay that text out, and depend on its wording in
+ * conf/cluster/differences.c in two ways:
+ *   - ", " separates two differences, unless "or " or "so " follows;
+ *   - "-1" as a word of its own is a limit, and means unlimited.
+ * Only the layout depends on this. A pipe gets the text as it is. */
+
 #define DIFFERENCE_SEPARATOR ", "
+enum { DIFFERENCE_SIZE = 4096 };
 
 /* Return whether a comma is part of the sentence about one difference, and so is no separator. */
 static bool comma_continues_difference(const char *comma) {
@@ -297,9 +321,24 @@ static const char *find_end_of_difference(const char *list) {
     return comma;
 }
 
+/* Print one difference, with "unlimited" in place of the limit -1.
+ * @param minus_one  the " -1" in `line`, at which this cuts the line; NULL: it has none */
+static void print_difference(const char *line, char *minus_one) {
+    enum { CONTINUATION_INDENT = 4 };
+    const char *word = "";
+    const char *rest = "";
+
+    if (minus_one != NULL) {
+        *minus_one = '\0';
+        word = " unlimited";
+        rest = minus_one + strlen(" -1");
+    }
+    print_wrapped(CONTINUATION_INDENT, "  %s%s%s", line, word, rest);
+}
+
 /* Print a list from conf_describe_differences(). A terminal gets a line for each difference. */
 static void print_differences(const char *list) {
-    char line[4096];
+    char line[DIFFERENCE_SIZE];
     if (text_terminal_width(stdout) == 0) {
         print_line(stdout, "%s", list);
         return;
@@ -311,23 +350,18 @@ static void print_differences(const char *list) {
             comma != NULL ? comma + (sizeof DIFFERENCE_SEPARATOR - 1) : strchr(list, '\0');
         const char *end = comma != NULL ? comma : next;
 
-        /* Copy the difference, and look for the limit -1. A space is appended during the search, so
-         * that a -1 at the end is found, too. */
+        /* Copy the difference, and look for the word "-1". A space is appended during the search,
+         * so that a last word is found, too. */
         (void)snprintf(line, sizeof line, "%.*s ", (int)(end - list), list);
         char *minus_one = strstr(line, " -1 ");
         line[strlen(line) - 1] = '\0';
 
-        /* Print "unlimited" in its place. */
-        if (minus_one != NULL) {
-            *minus_one = '\0';
-        }
-        const char *word = minus_one != NULL ? " unlimited" : "";
-        const char *rest = minus_one != NULL ? minus_one + strlen(" -1") : "";
-        print_wrapped(/* indent = */ 4, "  %s%s%s", line, word, rest);
-
+        print_difference(line, minus_one);
         list = next;
     }
 }
+
+/* ---- runtime changes and reloads ---- */
 
 /* Return whether the result of a change means that there is nothing to commit. */
 static bool needs_no_commit(const char *result) {
@@ -431,20 +465,25 @@ static void print_proposed_config(const json_t *answer) {
     print_config_differences(file, changes, differs);
 }
 
-static json_t *reload_request(const struct bridge_client *client, bool dry_run, bool no_limits,
-                              bool all, bool force) {
+/* The options of a reload, as described at ask_bridge_to_reload(). */
+struct reload_options {
+    bool dry_run, no_limits, all, force;
+};
+
+static json_t *make_reload_request(const struct bridge_client *client,
+                                   const struct reload_options *options) {
     /* A dry run is a command of its own, because an earlier bridge would ignore a new argument, and
      * reload. */
-    const char *command = dry_run ? "reload-dry-run" : "reload";
+    const char *command = options->dry_run ? "reload-dry-run" : "reload";
     json_t *user = text_to_json_string(user_name());
     json_t *reason = text_to_json_string(client->reason != NULL ? client->reason : "");
 
     /* clang-format off */
     return json_pack("{s:s,s:b,s:b,s:b,s:o,s:o}",
                      "command", command,
-                     "no_limits", no_limits,
-                     "all", all,
-                     "force", force,
+                     "no_limits", options->no_limits,
+                     "all", options->all,
+                     "force", options->force,
                      "user", user,
                      "reason", reason);
     /* clang-format on */
@@ -454,7 +493,9 @@ int ask_bridge_to_reload(const struct bridge_client *client, bool dry_run, bool 
                          bool force) {
     json_t *answer = NULL;
     const int timeout_ms = bridge_answer_timeout_ms(client->wait_ms);
-    json_t *request = reload_request(client, dry_run, no_limits, all, force);
+    const struct reload_options options = {
+        .dry_run = dry_run, .no_limits = no_limits, .all = all, .force = force};
+    json_t *request = make_reload_request(client, &options);
     int exit_status = ask_bridge_with_timeout(client, timeout_ms, request, &answer);
     if (exit_status != EX_OK) {
         return exit_status;
