@@ -5,6 +5,11 @@
  *
  * A terminal gets a short summary, and a pipe gets a longer one that scripts read. With --bridge
  * or --cluster, the exit status also says what kind of file it is.
+ *
+ * conf->first has the names that go first at a full limit (the option `first`). It is never NULL
+ * in a file that has loaded. Each section's list begins with a newline, and each name with a space:
+ *   "\n urgent sender:bob\n vip"
+ * A name is a binding, unless it begins with SENDER_PREFIX.
  */
 #include <errno.h>
 #include <stddef.h>
@@ -44,7 +49,7 @@ static void print_limit_subtotal(size_t count, const char *what) {
     }
 }
 
-/* Print the names that go first. In conf->first, a newline begins the list of each section. */
+/* Print the lists of conf->first, such as ", first: urgent; vip". */
 static void print_priority_names(const struct conf *conf) {
     for (const char *next = conf->first; next != NULL && *next != '\0'; next++) {
         if (*next == '\n') {
@@ -178,12 +183,9 @@ static bool limit_singles_out_bindings(const struct conf_limit *limit) {
     return (limit->listed & (CONF_PART_BINDING | CONF_PART_PREFIX)) != 0;
 }
 
-/* Does the file use bindings for something else than source addresses: priority, or customers? */
-static bool has_bindings_for_other_purpose(const struct conf *conf) {
+/* Is one of the names that go first a binding, and not a sender? */
+static bool some_binding_goes_first(const struct conf *conf) {
     bool found = false;
-
-    /* Each name that goes first follows a space, and is a binding unless it is marked as a sender.
-     */
     const char *name = conf->first;
     while ((name = strchr(name, ' ')) != NULL) {
         name++;
@@ -191,13 +193,34 @@ static bool has_bindings_for_other_purpose(const struct conf *conf) {
             found = true;
         }
     }
+    return found;
+}
 
+/* Does the file use bindings for something else than source addresses: priority, or customers? */
+static bool has_bindings_for_other_purpose(const struct conf *conf) {
+    bool found = some_binding_goes_first(conf);
     for (size_t i = 0; i < conf->limits; i++) {
         if (!found && limit_singles_out_bindings(&conf->limit[i])) {
             found = true;
         }
     }
     return found;
+}
+
+static void begin_warning_of_shared_address(const struct conf *conf) {
+    fprintf(stderr,
+            "warning: %s: this file treats some bindings differently. If they send from one "
+            "address, count_per = binding multiplies what the receiver sees. Write "
+            "count_per = address in ",
+            conf->file);
+}
+
+/* End that warning, which `count` sections have caused. With 0, it was not begun. */
+static void end_warning_of_shared_address(unsigned count) {
+    if (count > SECTIONS_NAMED) {
+        fprintf(stderr, " and %u more", count - SECTIONS_NAMED);
+    }
+    fputs(count > 0 ? "\n" : "", stderr);
 }
 
 /* Warn of count_per = binding if the bindings may send from one address, so that a receiver sees
@@ -215,26 +238,16 @@ static void warn_if_bindings_share_address(const struct conf *conf) {
             continue;
         }
 
-        const bool is_first = count == 0;
-        count++;
-        if (is_first) {
-            fprintf(
-                stderr,
-                "warning: %s: this file treats some bindings differently. If they send from one "
-                "address, count_per = binding multiplies what the receiver sees. Write "
-                "count_per = address in ",
-                conf->file);
+        if (count == 0) {
+            begin_warning_of_shared_address(conf);
         }
+        count++;
         if (count <= SECTIONS_NAMED) {
             (void)conf_format_section_and_option(&conf->limit[i], header);
             fprintf(stderr, "%s%s", count > 1 ? ", " : "", text_make_printable(header));
         }
     }
-
-    if (count > SECTIONS_NAMED) {
-        fprintf(stderr, " and %u more", count - SECTIONS_NAMED);
-    }
-    fputs(count > 0 ? "\n" : "", stderr);
+    end_warning_of_shared_address(count);
 }
 
 static int run_check(const struct command *self, int argc, char **argv) {
@@ -253,42 +266,47 @@ static int run_check(const struct command *self, int argc, char **argv) {
     }
 
     int status = EXIT_INVALID;
-    const bool is_loaded = conf_load(path, &conf, &errors) == 0;
-    if (is_loaded && conf_lost_cluster_section(conf)) {
+    if (conf_load(path, &conf, &errors) == 0 && conf_lost_cluster_section(conf)) {
         print_line(stderr, "%s: %s", conf->file, CONF_LOSES_CLUSTER);
-    } else if (conf != NULL) {
-        /* The file is valid. Warnings go to standard error, and do not change the exit status. */
-        print_conf_warnings(conf);
-        warn_of_loopback_alias(conf);
-        if (!settings.bridge) { /* the bridge reports these itself */
-            warn_of_empty_or_missing_files(conf, path);
-        }
-        warn_if_bindings_share_address(conf);
-
-        if (text_terminal_width(stdout) > 0) {
-            print_brief_summary(conf);
-        } else {
-            print_config_summary(conf);
-        }
-        print_limits_in_words(conf);
-        status = command_flush_stdout(self->program, EX_OK);
-
-        /* Only a plain check asks the mail server whether it defeats a limit. */
-        if (!settings.bridge && !settings.cluster) {
-            warn_of_ineffective_limits(conf);
-            warn_of_rate_delays();
-        }
-
-        /* --bridge and --cluster ask what kind of file this is. */
-        if (status == EX_OK) {
-            if (settings.bridge && !conf_needs_bridge(conf) && !conf_is_empty(conf, path)) {
-                status = EXIT_NO_BRIDGE;
-            } else if (settings.cluster && !conf->clustered) {
-                status = EXIT_NO_CLUSTER;
-            }
-        }
+        goto done;
+    }
+    if (conf == NULL) { /* the file has errors */
+        goto done;
     }
 
+    /* The file is valid. Warnings go to standard error, and do not change the exit status. */
+    print_conf_warnings(conf);
+    warn_of_loopback_alias(conf);
+    if (!settings.bridge) { /* the bridge reports these itself */
+        warn_of_empty_or_missing_files(conf, path);
+    }
+    warn_if_bindings_share_address(conf);
+
+    if (text_terminal_width(stdout) > 0) {
+        print_brief_summary(conf);
+    } else {
+        print_config_summary(conf);
+    }
+    print_limits_in_words(conf);
+    status = command_flush_stdout(self->program, EX_OK);
+
+    /* Only a plain check asks the mail server whether it defeats a limit. */
+    if (!settings.bridge && !settings.cluster) {
+        warn_of_ineffective_limits(conf);
+        warn_of_rate_delays();
+    }
+    if (status != EX_OK) {
+        goto done;
+    }
+
+    /* --bridge and --cluster ask what kind of file this is. */
+    if (settings.bridge && !conf_needs_bridge(conf) && !conf_is_empty(conf, path)) {
+        status = EXIT_NO_BRIDGE;
+    } else if (settings.cluster && !conf->clustered) {
+        status = EXIT_NO_CLUSTER;
+    }
+
+done:
     print_conf_errors(&errors);
     conf_free(conf);
     return status;
