@@ -122,11 +122,19 @@ static bool is_from_terminal(const siginfo_t *info) {
     return info->si_code == SI_KERNEL && (info->si_signo == SIGINT || info->si_signo == SIGQUIT);
 }
 
-/* Pass signals on to a child until the command has ended, and reap adopted processes. Both `run`
- * (whose child is the keeper) and the keeper (whose child is the command) wait here.
- * @param only_from  in the keeper, the process ID of `run`: pass on only the signals that come
- * from it or from the child. In `run`, ANY_SENDER
- * @param stays      set if the child was killed, or is a keeper that stays. Only `run` uses this
+/* Pass signals on to a child until the command has ended, and reap adopted processes. Two processes
+ * wait here:
+ *
+ *                     `run`                             the keeper
+ *   child             the keeper                        the command
+ *   only_from         ANY_SENDER                        the process ID of `run`
+ *   passes on         signals from any process          signals from `run` or from the child
+ *   returns when      the child ends or sends           the child ends
+ *                     SIGNAL_STAYS
+ *   *stays            set if processes of the command   has no meaning
+ *                     may be left
+ *
+ * The caller has blocked the signals of fill_watched_signal_set().
  * @return the exit status of the command */
 static int wait_for_command(const char *program, pid_t child, pid_t only_from, bool *stays) {
     sigset_t watched;
@@ -135,8 +143,9 @@ static int wait_for_command(const char *program, pid_t child, pid_t only_from, b
     for (;;) {
         siginfo_t info;
         int status = 0;
-        const pid_t ended = waitpid(-1, &status, WNOHANG);
 
+        /* Reap one process, if one has ended. */
+        const pid_t ended = waitpid(-1, &status, WNOHANG);
         if (ended == child) {
             /* If the keeper was killed, nobody knows which processes are left. */
             *stays = WIFSIGNALED(status);
@@ -147,14 +156,20 @@ static int wait_for_command(const char *program, pid_t child, pid_t only_from, b
             return EX_OSERR;
         }
 
-        /* Look for further ended processes after each one, and after each SIGCHLD. */
+        /* Sleep until a signal comes, but only if nothing is left to reap. Start again if a process
+         * was reaped, if the sleep was interrupted, or if a child has ended. Otherwise `info` has
+         * the signal. */
         if (ended > 0 || sigwaitinfo(&watched, &info) < 0 || info.si_signo == SIGCHLD) {
             continue;
         }
+
+        /* In `run`: the keeper reports that the command has ended, and that it stays. */
         if (info.si_signo == SIGNAL_STAYS && info.si_pid == child && only_from == ANY_SENDER) {
             *stays = true;
             return info.si_value.sival_int;
         }
+
+        /* Pass any other signal on. */
         if (!is_from_terminal(&info) &&
             (only_from == ANY_SENDER || info.si_pid == only_from || info.si_pid == child)) {
             (void)kill(child, info.si_signo);
@@ -228,7 +243,10 @@ static int run_keeper(const char *program, char **command, slotshare *handle, in
                           .command_end = clock_ms(),
                           .last_needed = clock_ms()};
 
-    /* Wait a moment, so that the slot of an idle daemon is free when `run` returns. */
+    /* Let `run` wait a moment, so that the slot of an idle daemon is free when it returns. Either
+     * the descendants are gone or idle for IDLE_MS, and the slot is released here. Or they are seen
+     * to need it IDLE_MS or more after the end of the command, and the loop ends. So this takes at
+     * most about twice IDLE_MS. */
     do {
         if (!poll_descendants(&watch)) {
             release_inherited_slot_lock(slot_fd);
@@ -245,6 +263,8 @@ static int run_keeper(const char *program, char **command, slotshare *handle, in
     (void)close(STDOUT_FILENO);
     (void)close(STDERR_FILENO);
     (void)syscall(SYS_close_range, /* first = */ 1U, /* last = */ ~0U, /* flags = */ 0);
+
+    /* Report the status to `run`, and keep the slot for as long as it is needed. */
     (void)sigqueue(parent, SIGNAL_STAYS, (union sigval){.sival_int = status});
 
     while (poll_descendants(&watch)) {
@@ -278,8 +298,9 @@ static int start_command(const char *program, char **command, slotshare *handle,
     return keeper < 0 ? EX_OSERR : wait_for_command(program, keeper, ANY_SENDER, stays);
 }
 
-/* Print which limit has refused, and return the exit status. `exhausted` is the rate limit that
- * admits nothing within the time to wait, or NULL if there is none. */
+/* Print which limit has refused, and return the exit status. `exhausted` is a rate limit that
+ * admits nothing within the time to wait, and is the one to name. With NULL, name the limit that
+ * has refused the last call. */
 static int report_refusal(const struct command *self, slotshare *handle,
                           const struct slotshare_limit *exhausted) {
     struct slotshare_explanation why;
@@ -322,6 +343,21 @@ static bool refusal_awaits_checkpoint(slotshare *handle) {
     return slotshare_stat_segment(handle, &segment) == SLOTSHARE_OK && segment.bridge_alive;
 }
 
+/* Acquire the slot, and return the result of the library. Do not wait if a rate limit admits
+ * nothing within the time: `is_futile`. Otherwise, wait for the checkpoint of a quota even beyond
+ * that time. */
+static int acquire_slot(slotshare *handle, const struct settings *settings, unsigned recipients,
+                        bool is_futile, slotshare_slot *slot) {
+    const int wait_ms = is_futile ? 0 : (int)settings->wait_ms;
+    const int result =
+        slotshare_acquire_for(handle, &settings->to, recipients, slot, wait_ms, NO_CANCEL_FD);
+    if (result != SLOTSHARE_FULL || is_futile || !refusal_awaits_checkpoint(handle)) {
+        return result;
+    }
+    return slotshare_acquire_for(handle, &settings->to, recipients, slot, CHECKPOINT_MAX_MS,
+                                 NO_CANCEL_FD);
+}
+
 /* Run the command in a slot, and close the handle. */
 static int run_in_slot(const struct command *self, slotshare *handle,
                        const struct settings *settings, char **command) {
@@ -330,7 +366,7 @@ static int run_in_slot(const struct command *self, slotshare *handle,
     struct slotshare_explanation why;
     const unsigned recipients = (unsigned)settings->recipients;
 
-    /* Do not wait for a rate limit that admits nothing within the time. */
+    /* Look for a rate limit that admits nothing within the time to wait. */
     struct limits_view limits = {0};
     if (settings->wait_ms > 0 &&
         slotshare_explain_for(handle, &settings->to, recipients, &why) == SLOTSHARE_OK) {
@@ -338,24 +374,22 @@ static int run_in_slot(const struct command *self, slotshare *handle,
     }
     const struct bound *rate = limits_find_exhausted_rate(&limits, settings->wait_ms);
     const struct slotshare_limit *exhausted = rate != NULL ? &why.counter[rate->index] : NULL;
-    const int wait_ms = exhausted != NULL ? 0 : (int)settings->wait_ms;
 
-    int result =
-        slotshare_acquire_for(handle, &settings->to, recipients, &slot, wait_ms, NO_CANCEL_FD);
-    if (result == SLOTSHARE_FULL && exhausted == NULL && refusal_awaits_checkpoint(handle)) {
-        result = slotshare_acquire_for(handle, &settings->to, recipients, &slot, CHECKPOINT_MAX_MS,
-                                       NO_CANCEL_FD);
-    }
+    const int result =
+        acquire_slot(handle, settings, recipients, /* is_futile = */ exhausted != NULL, &slot);
 
-    /* slot_fd is a descriptor, or the negative error code of either call. */
+    /* Errors of the library are negative, whether they are from that call or from this one. */
+    const int fd_or_error = result == SLOTSHARE_OK ? slotshare_keep_fd(handle) : result;
+
     int status;
-    const int slot_fd = result == SLOTSHARE_OK ? slotshare_keep_fd(handle) : result;
     if (result == SLOTSHARE_FULL || result == SLOTSHARE_ERECIPIENTS) {
+        /* A counter that is named is explained for one recipient, which may fit where several do
+         * not. */
         status = report_refusal(self, handle, recipients > 1 ? NULL : exhausted);
-    } else if (slot_fd < 0) {
-        status = command_print_library_error(self->program, slot_fd, "");
+    } else if (fd_or_error < 0) {
+        status = command_print_library_error(self->program, fd_or_error, "");
     } else {
-        status = start_command(self->program, command, handle, slot_fd, &stays);
+        status = start_command(self->program, command, handle, fd_or_error, &stays);
     }
 
     if (stays) {
