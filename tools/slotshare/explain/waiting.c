@@ -87,6 +87,53 @@ void waiting_add_bindings_of_file(const struct conf *conf, json_t *bindings) {
     }
 }
 
+/* A binding that the waiting mail may use. */
+struct candidate {
+    const char *binding;
+    /* Of the rows that it adds, the one with the longest queue; NULL: it adds none. The row and its
+     * name belong to the table of mail. */
+    const json_t *row;
+    const char *row_name;
+    bool is_of_receiver; /* the limit of that row does not apply to just any receiver */
+};
+
+/* Find the longest queue that a candidate adds. This takes ownership of the first two sets, which
+ * have the rows of the candidate's binding: for the target, and for a receiver that no limit
+ * names. */
+static void examine_candidate(struct candidate *candidate, json_t *rows,
+                              json_t *rows_of_any_receiver, const json_t *rows_without_binding) {
+    candidate->row = longest_queue(rows, rows_without_binding);
+    candidate->row_name = field_text(candidate->row, "name");
+    candidate->is_of_receiver = json_object_get(rows_of_any_receiver, candidate->row_name) == NULL;
+
+    json_decref(rows);
+    json_decref(rows_of_any_receiver);
+}
+
+/* Record the best candidate so far in target->waiting, and make it the only binding to try. */
+static void accept_candidate(const struct candidate *candidate, bool is_assumed, json_t *bindings,
+                             struct target *target) {
+    target->waiting.is_assumed = is_assumed;
+    target->waiting.queued = field_number(candidate->row, "queued");
+    (void)snprintf(target->waiting.row, sizeof target->waiting.row, "%s", candidate->row_name);
+
+    (void)json_object_clear(bindings);
+    (void)json_object_set_new_nocheck(bindings, candidate->binding, json_true());
+}
+
+/* The queue of a candidate seems to be for other receivers, so do not try its binding. Unless a
+ * candidate was accepted, note its row, which the answer names as perhaps unrelated. */
+static void reject_candidate(const struct candidate *candidate, json_t *bindings,
+                             struct target *target) {
+    const bool has_accepted_one = target->waiting.queued != 0;
+    if (has_accepted_one) {
+        return; /* `bindings` has only that one */
+    }
+
+    (void)snprintf(target->waiting.row, sizeof target->waiting.row, "%s", candidate->row_name);
+    (void)json_object_del(bindings, candidate->binding);
+}
+
 /* Each candidate binding is judged by the longest queue among the rows that it adds.
  *
  * That queue certainly has the target's mail if its limit names the receiver, or if the binding
@@ -112,28 +159,19 @@ void waiting_choose_bindings(const struct limits *limits, const json_t *table,
         json_t *rows_of_any_receiver = rows_of_connection(
             limits, table, (struct slotshare_connection){binding, ANY_RECEIVER, ANY_RECEIVER});
 
-        const json_t *row = longest_queue(rows, rows_without_binding);
-        const char *row_name = field_text(row, "name");
-        const bool is_of_receiver = json_object_get(rows_of_any_receiver, row_name) == NULL;
-        json_decref(rows);
-        json_decref(rows_of_any_receiver);
-        if (field_number(row, "queued") <= target->waiting.queued) {
+        struct candidate candidate;
+        candidate.binding = binding;
+        examine_candidate(&candidate, rows, rows_of_any_receiver, rows_without_binding);
+        if (field_number(candidate.row, "queued") <= target->waiting.queued) {
             continue;
         }
 
-        const bool is_certain = is_of_receiver || strcmp(binding, transport) == 0;
+        const bool is_certain = candidate.is_of_receiver || strcmp(binding, transport) == 0;
         const bool is_possible = *transport == '\0' || *binding == *ADDRESS_MARK;
         if (is_certain || (is_possible && !has_queue_without_binding)) {
-            /* This is the best candidate so far. Make it the only binding to try. */
-            target->waiting.is_assumed = !is_certain;
-            target->waiting.queued = field_number(row, "queued");
-            (void)snprintf(target->waiting.row, sizeof target->waiting.row, "%s", row_name);
-            (void)json_object_clear(bindings);
-            (void)json_object_set_new_nocheck(bindings, binding, json_true());
-        } else if (target->waiting.queued == 0) {
-            /* The queue seems to be for other receivers. Note it, but do not try its binding. */
-            (void)snprintf(target->waiting.row, sizeof target->waiting.row, "%s", row_name);
-            (void)json_object_del(bindings, binding);
+            accept_candidate(&candidate, /* is_assumed = */ !is_certain, bindings, target);
+        } else {
+            reject_candidate(&candidate, bindings, target);
         }
     }
 
@@ -145,9 +183,11 @@ bool waiting_takes_relay(const struct limits *limits, const json_t *table,
                          const struct target *target, const struct target *relay) {
     json_t *direct = rows_of_target(limits, table, /* binding = */ "", target);
     json_t *relayed = rows_of_target(limits, table, /* binding = */ "", relay);
-    const bool has_direct_mail = longest_queue(direct, relayed) != NULL;
+
+    /* Any row that only the direct route has counts, even if its queue is empty now. */
+    const bool has_direct_row = longest_queue(direct, relayed) != NULL;
 
     json_decref(relayed);
     json_decref(direct);
-    return !has_direct_mail;
+    return !has_direct_row;
 }

@@ -6,7 +6,8 @@
  * waiting mail if it adds a row with a queue to those of the plain connection.
  *
  * Such a row can count mail for any receiver. It then holds this domain's mail if Postfix's
- * tables lead the domain to that binding. Where they cannot tell, the answer names its assumption.
+ * tables lead the domain to that binding. Where they do not show that, the answer names its
+ * assumption.
  */
 #include "tools/slotshare/explain/target.h"
 #include "tools/slotshare/limit_source.h"
@@ -22,10 +23,15 @@ void waiting_add_bindings_of_file(const struct conf *conf, json_t *bindings);
  * there is none, remove those whose mail is for other receivers.
  * @param conf      adds the bindings that it names; can be NULL
  * @param bindings  an object with one key for each
+ * @param target    its field `waiting` must be zero. Afterwards, that has one of three states:
+ *                  - queued > 0: the queue of the chosen binding;
+ *                  - queued == 0, with a row: a queue that seems to be for other receivers;
+ *                  - still zero: no binding adds a queue
  */
 void waiting_choose_bindings(const struct limits *limits, const json_t *table,
                              const struct conf *conf, json_t *bindings, struct target *target);
 
-/** Return whether the target's mail seems to take the relay: none is under its own limits. */
+/** Return whether the target's mail seems to take the relay: the table of mail has no row for a
+ * limit that applies only to the direct route. */
 bool waiting_takes_relay(const struct limits *limits, const json_t *table,
                          const struct target *target, const struct target *relay);
