@@ -49,8 +49,9 @@ int ask_bridge(const struct bridge_client *client, json_t *request, json_t **ans
 int ask_bridge_with_timeout(const struct bridge_client *client, int timeout_ms, json_t *request,
                             json_t **answer);
 
-/** Return the bridge's answer to "status", without printing errors. json_decref() it. NULL: there
- * is no bridge, or this user may not ask it. */
+/** Return the bridge's answer to "status", without printing errors. json_decref() it. NULL: this
+ * host is not in a cluster (even if its bridge runs), no bridge answers, or this user may not ask.
+ */
 json_t *ask_bridge_status_quietly(const struct bridge_client *client);
 
 /** Request "status", and print errors. @return as ask_bridge() */

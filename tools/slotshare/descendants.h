@@ -7,8 +7,10 @@
 #include <stdint.h>
 
 enum descendants {
-    DESCENDANTS_IDLE,     /**< all sleep, and have no socket */
-    DESCENDANTS_ACTIVE,   /**< one runs or has some socket, as while it looks up a name */
+    DESCENDANTS_IDLE, /**< all sleep, and have no socket that counts below */
+    /** One runs, or has a socket other than TCP, as while it looks up a name. Such a socket does
+     * not count as standard input, output or error. */
+    DESCENDANTS_ACTIVE,
     DESCENDANTS_CONNECTED /**< one has a TCP socket that does not listen, or cannot be inspected */
 };
 

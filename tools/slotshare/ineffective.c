@@ -3,9 +3,9 @@
  * Warn of limits and overrides that are in force, but do not act as their author expects.
  *
  * - Limits count the next hop. If Postfix or Exim sends all mail through a relay (Exim calls it
- * a smarthost), limits of the recipients' domains or MX hosts never see that mail.
+ *   a smarthost), limits of the recipients' domains or MX hosts never see that mail.
  * - A tighter setting can hide a limit: the [global] default that comes with the providers'
- * list, or a _rate_delay of Postfix.
+ *   list, or a _rate_delay of Postfix.
  *
  * The providers' list is the drop-in file that `slotshare providers on` writes. A negative limit
  * means unlimited. To section_matches_name(), a name of NULL is one that no section lists, so

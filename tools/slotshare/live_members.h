@@ -8,5 +8,6 @@
 #include "conf/conf.h"
 
 /** Read the file of `conf` again, with the members that this host's bridge has added or removed.
- * @return conf_free() it; NULL: there are none, or no bridge of that cluster answers */
+ * @return conf_free() it; NULL: there are none, no bridge of that cluster answers, the file does
+ * not load again, or there is no memory */
 struct conf *load_config_with_live_members(const struct conf *conf);

@@ -2,7 +2,8 @@
 #pragma once
 /**
  * Find a receiver's reply in a line of the log of Postfix or Exim, or of a delivery report. Logs
- * have no grammar, so this looks for a reply code after a colon. Strangers choose much of the text.
+ * have no grammar, so this looks for a reply code at the start of the line, or after one of
+ * ":;(". Strangers choose much of the text.
  */
 #include <stdbool.h>
 

@@ -26,6 +26,7 @@ struct mx_list {
 /**
  * Look up the MX hosts of a domain. free() out->host in any case.
  * @param server  ADDRESS or ADDRESS:PORT; NULL: those of /etc/resolv.conf
+ * @param out     must be zeroed by the caller
  * @return the exit status; EX_NOHOST, EX_TEMPFAIL: see out->error; other errors: after a message
  */
 int mx_look_up(const char *program, const char *domain, const char *server, struct mx_list *out);

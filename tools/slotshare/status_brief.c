@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * Print the short form of `slotshare status`, which a terminal gets. Its parts are:
- *   1. a verdict and the state of the hosts, such as "OK. 3 of 3 hosts are up, with the same
- * limits."
+ *   1. a verdict and the state of the hosts, such as
+ *      "OK. 3 of 3 hosts are up, with the same limits."
  *   2. the table of the mail that waits for each limit
  *   3. the problems, except notes that only repeat that table
  *   4. a pending change, the overrides, and the breakdown of each quota for which mail waits

@@ -8,7 +8,7 @@
 
 /** Start a program from PATH or /usr/sbin, without input, and discard its errors.
  * @param child  set to its process, which the caller waits for
- * @return its output; NULL: there is no process */
+ * @return its output; NULL: no process was started, or there is no memory to read from it */
 FILE *subprocess_open(const char *const *arguments, pid_t *child);
 
 /** Like subprocess_open(), for a function of ours. Its result is the exit status of the child. */

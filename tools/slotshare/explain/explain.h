@@ -53,7 +53,7 @@ struct findings {
     struct snapshot snapshot; /* of the decisive counter alone */
     json_t *changes;          /* the overrides and paces, from changes_list() */
     json_t *status;           /* the bridge's status; NULL: it does not answer */
-    /* The parts of each quota in `why`, from explain_quota_breakdown_of(). */
+    /* The parts of each quota in `why`; read them with explain_quota_breakdown_of(). */
     json_t *quota[SLOTSHARE_LIMITS_MAX];
     const json_t *queue; /* the row of the longest queue under `why`, on all hosts; NULL: none */
     struct mail_figures local_mail; /* this host's mail, added up over the limits of `why` */
