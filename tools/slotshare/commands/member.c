@@ -108,9 +108,20 @@ static void config_edit_close(struct config_edit *edit) {
     *edit = (struct config_edit){0};
 }
 
-/* Read and parse the file at edit->path, which is NULL with errno if `path` could not be
- * resolved. Refuse the file of a single host. Return the exit status. */
-static int config_edit_read(struct config_edit *edit, const char *program, const char *path) {
+/* Refuse the file of a single host, and return the exit status. */
+static int require_cluster(const struct conf *conf, const char *program, const char *path) {
+    if (!conf->clustered) {
+        fprintf(stderr, "%s: %s: has no [cluster] section, so there are no members\n", program,
+                path);
+        return EX_CONFIG;
+    }
+    return EX_OK;
+}
+
+/* Read and parse the file of a cluster, and return the exit status. After an error, there is
+ * nothing to close. */
+static int config_edit_open(struct config_edit *edit, const char *program, const char *path) {
+    *edit = (struct config_edit){.path = realpath(path, NULL)};
     if (edit->path != NULL) {
         edit->text = read_config_text(edit->path);
     }
@@ -119,25 +130,12 @@ static int config_edit_read(struct config_edit *edit, const char *program, const
     if (edit->text != NULL) {
         status = config_edit_parse(edit);
     } else {
-        status = report_file_error(program, path, "read it");
+        status = report_file_error(program, path, "read it"); /* errno is from either call above */
     }
-    if (status != EX_OK) {
-        return status;
+    if (status == EX_OK) {
+        status = require_cluster(edit->conf, program, path);
     }
 
-    if (!edit->conf->clustered) {
-        fprintf(stderr, "%s: %s: has no [cluster] section, so there are no members\n", program,
-                path);
-        return EX_CONFIG;
-    }
-    return EX_OK;
-}
-
-/* Read and parse the file. After an error, there is nothing to close. */
-static int config_edit_open(struct config_edit *edit, const char *program, const char *path) {
-    *edit = (struct config_edit){.path = realpath(path, NULL)};
-
-    const int status = config_edit_read(edit, program, path);
     if (status != EX_OK) {
         config_edit_close(edit);
     }
@@ -156,7 +154,7 @@ static const char *find_line(const char *text, uint32_t line) {
 }
 
 /* Replace the lines from `from` up to, but not including, `to`, and parse the result.
- * @return the exit status */
+ * @return the exit status; EX_OSERR: no memory, for which no message is printed */
 static int config_edit_replace_lines(struct config_edit *edit, uint32_t from, uint32_t to,
                                      const char *replacement) {
     const char *start = find_line(edit->text, from);
@@ -240,7 +238,8 @@ static void print_next_steps(const struct settings *settings) {
 }
 
 /* In a cluster that 'slotshare init' has set up, say what the removal of the CA host needs. Only
- * that host knows that it is the one, by its ca.key. */
+ * that host knows that it is the one, by its ca.key. Such a cluster has the directory
+ * "enrollment" beside the certificate of its CA. */
 static void print_ca_host_removal_hint(const struct config_edit *edit, const char *name) {
     char path[PATH_MAX];
     const char *slash = strrchr(edit->conf->ca, '/');
@@ -332,10 +331,18 @@ static int edit_member_list(struct config_edit *edit, const struct command *self
 }
 
 /* Carry out the command, and return the exit status. The file is edited and validated in memory
- * before anything changes, so that an error in it leaves both the cluster and the file alone. */
+ * before anything changes, so that an error in it leaves both the cluster and the file alone.
+ * `status` is that of the last step, and the first failure skips the remaining changes.
+ *
+ *                              the cluster    the file
+ *   --config                   not changed    always edited and written
+ *   the file is outdated       changed        not edited
+ *   the file has the change    changed        not edited
+ *   otherwise                  changed        edited; written if the cluster accepts the change
+ */
 static int change_members(const struct command *self, const struct settings *settings) {
     /* 1. Find the file, and read it. */
-    struct config_edit edit;
+    struct config_edit edit; /* valid once config_edit_open() has succeeded */
     json_t *bridge_status = NULL;
     const char *path = settings->config;
     int status = EX_OK;
@@ -347,7 +354,8 @@ static int change_members(const struct command *self, const struct settings *set
     /* The file is outdated if the bridge has adopted one from another member instead. It must not
      * be edited then, because a changed file would replace the adopted one. */
     const bool is_outdated = *field_text(bridge_status, "adopted") != '\0';
-    const bool was_removed =
+    /* If the cluster lacks the member, a line for it in the file is stale, and may be replaced. */
+    const bool cluster_lacks_member =
         bridge_status != NULL &&
         field_find_by_name(json_object_get(bridge_status, "members"), settings->name) == NULL;
     if (status == EX_OK) {
@@ -366,13 +374,14 @@ static int change_members(const struct command *self, const struct settings *set
                                      : member == NULL;
     const bool needs_edit = settings->config != NULL || (!file_has_change && !is_outdated);
     if (needs_edit) {
-        status = edit_member_list(&edit, self, settings, settings->moves || was_removed);
+        status = edit_member_list(&edit, self, settings, settings->moves || cluster_lacks_member);
     }
     if (status == EX_OK && settings->dead) {
         status = declare_member_dead(&settings->client, settings->name);
     }
 
-    /* 3. With --config, write only the file. Otherwise change the cluster, and then the file. */
+    /* 3. With --config, write only the file. Otherwise change the cluster, and then the file.
+     * Why a file was not edited is printed even if the change of the cluster has failed. */
     if (status == EX_OK && settings->config != NULL) {
         status = config_edit_save(&edit, self->program);
         if (status == EX_OK) {
