@@ -15,7 +15,7 @@
 #include <string.h>
 
 #include "tools/adapters/lib/key_value.h"
-#include "tools/adapters/socket/kumomta/site.h"
+#include "tools/adapters/socket/kumomta/site_pattern.h"
 
 /* ---- names ---- */
 

@@ -78,6 +78,3 @@ void site_list_closed_hosts(slotshare *handle, const struct slotshare_connection
 
 /** Return a number that changes when limits are loaded or overridden. */
 uint64_t site_limits_generation(slotshare *handle, const struct slotshare_connection *to);
-
-/** Remove ":PORT" from "NAME:PORT", "[ADDRESS]:PORT" or "[IPV4:PORT]". */
-void site_drop_port(char *host);
