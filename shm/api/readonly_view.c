@@ -125,7 +125,7 @@ void readonly_get_limit_details(const struct segment *segment, const struct rule
         out->cause = SLOTSHARE_CAUSE_REPLY;
         memcpy(out->reply, setup->reply, sizeof setup->reply);
     }
-    if (setup->waits) {
+    if (setup->lower_limit_is_pending) {
         add_unconfirmed_members(segment, out);
     }
 }

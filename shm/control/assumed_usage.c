@@ -288,7 +288,7 @@ static void apply_usage_assumed_for_crashes(struct control *control, uint32_t in
         /* An inherited crash is only for shared quotas, and one that was handed over is only for
          * the limits of this node. */
         const enum control_crash_kind ignored_kind =
-            setup->node ? CONTROL_CRASH_INHERITED : CONTROL_CRASH_HANDED_OVER;
+            setup->is_per_node ? CONTROL_CRASH_INHERITED : CONTROL_CRASH_HANDED_OVER;
         if (crash->kind == ignored_kind ||
             counter_usage_was_stated_since(control, index, crash->since)) {
             continue;
@@ -368,7 +368,7 @@ static uint32_t base_share_when_state_was_lost(const struct control_assumed *ass
 static bool lost_state_affects_quota(const struct control *control, uint32_t index,
                                      const struct counter_setup *setup, bool is_alone) {
     const struct control_assumed *assumed = &control->assumed;
-    if (!assumed->base_shares || (!is_alone && setup->node)) {
+    if (!assumed->base_shares || (!is_alone && setup->is_per_node)) {
         return false;
     }
     if (assumed->base_shares_up_to != 0 && setup->now.seconds > assumed->base_shares_up_to) {

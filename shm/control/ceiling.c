@@ -144,5 +144,5 @@ bool control_commit_would_reset_share(const struct control *control, uint32_t in
     struct counter_setup setup;
 
     return counter_name(segment, index, name) > 0 &&
-           caps_get_counter_setup(segment, name, &setup) && setup.changes;
+           caps_get_counter_setup(segment, name, &setup) && setup.shares_change;
 }

@@ -56,7 +56,7 @@ static void count_waiting_threads(struct control *control, uint64_t now) {
 static bool is_needed_by_refused_caller(const struct counter *counter) {
     /* relaxed: control_each_refused_counter() orders this. The subtraction is unsigned, because the
      * clock may wrap. */
-    uint32_t needed = atomic_load_explicit(&counter->needed, memory_order_relaxed);
+    uint32_t needed = atomic_load_explicit(&counter->needed_at, memory_order_relaxed);
     return needed != 0 && (uint32_t)clock_coarse() - needed < RECENT_MS;
 }
 

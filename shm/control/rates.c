@@ -46,7 +46,7 @@ int control_visit_rate(struct control *control, uint32_t index, control_rate_vis
     rate.limit = setup.now.limit;
     rate.base_share = setup.now.base_share;
     rate.unraised = setup.unraised;
-    rate.local = setup.node;
+    rate.local = setup.is_per_node;
     rate.observed = setup.now.observed;
 
     control->sample[index].visited = progress_of_quota(&rate.stored);
@@ -161,7 +161,7 @@ void control_note_checkpoint_written(struct control *control, uint64_t time_ms,
                                                       known_above_s, memory_order_release,
                                                       memory_order_relaxed);
     }
-    atomic_store_explicit(&header->sure, time_ms, memory_order_relaxed);
+    atomic_store_explicit(&header->usage_known_since, time_ms, memory_order_relaxed);
 }
 
 uint32_t control_unknown_usage_window_s(const struct control *control) {

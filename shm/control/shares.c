@@ -145,7 +145,7 @@ static int32_t read_usage_and_watch_excess(const struct segment *segment, struct
 
 /* Return what a throttle has left of the limit; -1: there is no throttle. */
 static int32_t throttled_limit_of(const struct counter_setup *setup) {
-    return (int32_t)setup->lowered - 1;
+    return (int32_t)setup->throttled_limit - 1;
 }
 
 int control_counter_read(struct control *control, uint32_t index, struct control_counter *out) {

@@ -29,7 +29,8 @@
 enum { RESOLVE_TRIES = 100 };
 
 struct ruleset caps_ceiling_rules(const struct segment *segment) {
-    const uint32_t version = atomic_load_explicit(&segment->header->ceiling, memory_order_acquire);
+    const uint32_t version =
+        atomic_load_explicit(&segment->header->ceiling_version, memory_order_acquire);
     /* The version is odd while the ceiling rule set is in force. */
     return version % 2 != 0 ? segment_rules_in_buffer(segment, CEILING_BUFFER)
                             : (struct ruleset){.size = 0};
@@ -283,7 +284,7 @@ static void apply_throttle_to_setup(const struct segment *segment,
         return;
     }
 
-    setup->lowered =
+    setup->throttled_limit =
         caps_encode_optional(cap_min((uint32_t)throttle.limit, cap_encode_limit(match->limit)));
     setup->until = throttle.until;
     memcpy(setup->reply, throttle.lowered.reply, sizeof setup->reply);
@@ -293,7 +294,7 @@ static void apply_throttle_to_setup(const struct segment *segment,
     const uint32_t local_bound = cap_min(throttle_get_ceiling(segment, index),
                                          throttle_local_accepted_count(segment, index));
     const uint32_t ceiling =
-        caps_encode_optional(cap_min(caps_decode_optional(setup->lowered), local_bound));
+        caps_encode_optional(cap_min(caps_decode_optional(setup->throttled_limit), local_bound));
     setup->ceiling = setup->ceiling != 0 ? cap_min(setup->ceiling, ceiling) : ceiling;
 }
 
@@ -313,12 +314,12 @@ static void apply_pending_rules_to_setup(const struct ruleset *pending,
                                          const struct ruleset_match *pending_match,
                                          const struct division *now, struct division *next,
                                          struct counter_setup *setup) {
-    setup->changes = !limit_change_keeps_shares(now, next);
-    setup->keeps = setup->changes && change_keeps_rate_shares(now, next);
-    if (setup->changes) {
+    setup->shares_change = !limit_change_keeps_shares(now, next);
+    setup->keeps_rate_shares = setup->shares_change && change_keeps_rate_shares(now, next);
+    if (setup->shares_change) {
         const uint32_t member_count = next->members.count;
         ruleset_exclude_absent_members(pending, &next->members);
-        setup->absent = next->members.count < member_count;
+        setup->has_absent_members = next->members.count < member_count;
         compute_base_share_and_reserve(pending, pending_match, next);
     }
     setup->next = next->part;
@@ -352,7 +353,7 @@ int caps_get_setup_from_match(const struct segment *segment, const struct rulese
                                     .opens_at = match->opens_at,
                                     .utc_offset_min = match->utc_offset_min,
                                     .scope = match->scope,
-                                    .node = conf_is_per_node(match->option),
+                                    .is_per_node = conf_is_per_node(match->option),
                                     .rules = rules_generation};
     setup->pending = atomic_load_explicit(&segment->header->pending, memory_order_acquire);
 
@@ -387,12 +388,12 @@ int caps_get_setup_from_match(const struct segment *segment, const struct rulese
     if (!next.part.observed && limit_is_lower(next.part.limit, caps_effective_limit(setup))) {
         setup->reply[0] = '\0';
         setup->until = pending_match.overridden ? pending_match.until : 0;
-        setup->waits = true;
+        setup->lower_limit_is_pending = true;
         setup->ceiling_limit = 0;
     }
 
     /* Monitoring shows a higher one as soon as the cluster uses it. */
-    if (!setup->node && !setup->changes && next.part.limit > now.part.limit &&
+    if (!setup->is_per_node && !setup->shares_change && next.part.limit > now.part.limit &&
         pending_limits_are_in_use(segment, &pending)) {
         setup->now.limit = next.part.limit;
     }
@@ -405,7 +406,7 @@ int caps_get_setup_from_match(const struct segment *segment, const struct rulese
 static int32_t max_share_under_pending_limit(const struct counter_setup *setup,
                                              int32_t grant_limit) {
     const bool is_from_pending_limit =
-        setup->absent && grant_limit == setup->next.limit && grant_limit != 0;
+        setup->has_absent_members && grant_limit == setup->next.limit && grant_limit != 0;
     return is_from_pending_limit ? grant_limit : setup->next.base_share;
 }
 
@@ -416,8 +417,8 @@ static int32_t max_share_under_pending_limit(const struct counter_setup *setup,
  *                     is no grant */
 static uint64_t pack_cap_within_pending_limit(const struct counter_setup *setup, uint32_t share,
                                               uint32_t reserve, int32_t grant_limit) {
-    const bool pending_applies = setup->changes && !setup->next.observed;
-    const bool is_observed = setup->now.observed && !pending_applies && setup->lowered == 0;
+    const bool pending_applies = setup->shares_change && !setup->next.observed;
+    const bool is_observed = setup->now.observed && !pending_applies && setup->throttled_limit == 0;
     if (pending_applies) {
         share = cap_min(share, cap_encode_limit(max_share_under_pending_limit(setup, grant_limit)));
         reserve = cap_min(reserve, cap_encode_limit(setup->next.reserve));
@@ -430,7 +431,7 @@ static uint64_t pack_cap_within_pending_limit(const struct counter_setup *setup,
     if (is_observed) {
         cap |= CAP_OBSERVE;
     }
-    if (setup->node) {
+    if (setup->is_per_node) {
         cap |= CAP_NODE;
     }
     return cap;
@@ -513,7 +514,7 @@ static uint64_t recompute_cap(const struct segment *segment, const struct counte
 
     /* Between a withdrawal and caps_restore_to_active_rules(), caps only go down. */
     if (cap != CAP_UNSET &&
-        atomic_load_explicit(&segment->header->lowers, memory_order_relaxed) != 0) {
+        atomic_load_explicit(&segment->header->only_lowers, memory_order_relaxed) != 0) {
         return pack_cap_within_pending_limit(setup, cap_min(cap_share(cap), cap_share(base_cap)),
                                              cap_min(cap_reserve(cap), cap_reserve(base_cap)),
                                              /* grant_limit = */ 0);
@@ -543,7 +544,7 @@ struct recomputation {
 /* Return the window of a rate limit, in seconds. While the pending set has another window, the
  * longer one applies. */
 static uint32_t longer_of_rate_windows(const struct counter_setup *setup) {
-    const uint32_t pending_seconds = setup->changes ? setup->next.seconds : 0;
+    const uint32_t pending_seconds = setup->shares_change ? setup->next.seconds : 0;
     return MAX(pending_seconds, setup->now.seconds);
 }
 
@@ -626,7 +627,7 @@ void caps_revalidate_slow(const struct segment *segment, uint32_t index) {
 uint64_t caps_compute_after_grant(const struct segment *segment, uint32_t index, uint64_t old_cap,
                                   uint32_t share, uint64_t grant) {
     char name[SLOTSHARE_COUNTER_MAX + 1];
-    struct counter_setup setup = {.changes = false};
+    struct counter_setup setup = {.shares_change = false};
     const uint64_t cap_generation = old_cap & (uint64_t)CAP_GEN_MASK << CAP_GEN_SHIFT;
     if (counter_name(segment, index, name) >= 0) {
         (void)caps_get_counter_setup(segment, name, &setup);

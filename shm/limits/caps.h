@@ -48,28 +48,29 @@ struct node_limit {
 };
 
 /** The limits of a counter according to all rule sets and its throttle: the inputs of its cap.
- * `line`, `until`, `waits`, ceiling_limit, `scope` and `reply` do not enter the cap, but describe
- * the limit for monitoring. caps_get_setup_from_match() in caps.c lists which source has
- * precedence. */
+ * `line`, `until`, lower_limit_is_pending, ceiling_limit, `scope` and `reply` do not enter the cap,
+ * but describe the limit for monitoring. caps_get_setup_from_match() in caps.c lists which source
+ * has precedence. */
 struct counter_setup {
     struct node_limit now;
-    int32_t unraised;       /* the committed limit, but that of the file if an override raises it */
-    bool node;              /* a limit of this node alone */
-    uint32_t line;          /* the line of the limit in the config file */
-    uint64_t until;         /* end of the override that sets the limit (UTC, s); 0: no override */
-    bool waits;             /* a lower limit, from an override or a file, is not committed yet */
-    uint32_t ceiling_limit; /* a lower limit that cannot be proposed yet, + 1; 0: none */
+    int32_t unraised; /* the committed limit, but that of the file if an override raises it */
+    bool is_per_node; /* a limit of this node alone */
+    uint32_t line;    /* the line of the limit in the config file */
+    uint64_t until;   /* end of the override that sets the limit (UTC, s); 0: no override */
+    bool lower_limit_is_pending; /* a lower limit, from an override or a file, is not committed yet
+                                  */
+    uint32_t ceiling_limit;      /* a lower limit that cannot be proposed yet, + 1; 0: none */
     uint32_t opens_at; /* as in struct conf_limit, like utc_offset_min; also before the commit */
     int32_t utc_offset_min;
     enum slotshare_scope scope;
     uint64_t rules;         /* generation of the rule set in force */
     uint64_t pending;       /* generation of the pending rule set; 0: none */
-    bool changes;           /* the next rule set allocates this counter differently */
+    bool shares_change;     /* the next rule set allocates this counter differently */
     struct node_limit next; /* this node's part under the next rule set */
     /* The shares stay when the next rule set takes effect, because this is a rate limit. */
-    bool keeps;
-    bool absent;      /* some members have no part of it under the next rule set */
-    uint32_t lowered; /* what a throttle has left of the limit, + 1; 0: there is none */
+    bool keeps_rate_shares;
+    bool has_absent_members;  /* some members have no part of it under the next rule set */
+    uint32_t throttled_limit; /* what a throttle has left of the limit, + 1; 0: there is none */
     /* The reply that has caused the throttle; "": an operator has. */
     char reply[CONF_REPLY_MAX + 1];
     /* The most slots that the third rule set or a throttle allows, + 1; 0: neither lowers it. */
@@ -94,8 +95,9 @@ int caps_get_setup_from_match(const struct segment *segment, const struct rulese
 /** Return the limit to show in monitoring. A throttle, and an override or a file that lowers the
  * limit, take effect before any commit. The cast makes SLOTSHARE_UNLIMITED the highest number. */
 static inline int32_t caps_effective_limit(const struct counter_setup *setup) {
-    const int32_t limit = setup->lowered != 0 ? (int32_t)setup->lowered - 1 : setup->now.limit;
-    const int32_t next = setup->waits ? setup->next.limit : limit;
+    const int32_t limit =
+        setup->throttled_limit != 0 ? (int32_t)setup->throttled_limit - 1 : setup->now.limit;
+    const int32_t next = setup->lower_limit_is_pending ? setup->next.limit : limit;
     return setup->ceiling_limit != 0 && setup->ceiling_limit - 1 < (uint32_t)next
                ? (int32_t)setup->ceiling_limit - 1
                : next;

@@ -4,16 +4,17 @@
  *
  * A limit or a share can fall below the number of open connections. The slots above it are then
  * in excess (excess.h says which). In a cluster, another host may be waiting for them, so they
- * must be released within the drain time (header.drain). counter.over records when the excess
- * began, in units of OVER_UNIT_MS, and is 0 while there is none.
+ * must be released within the drain time (header.drain). counter.excess_since records when the
+ * excess began, in units of OVER_UNIT_MS, and is 0 while there is none.
  */
 #include "shm/limits/excess.h"
 
 #include "shm/table/counter.h"
 
-enum { OVER_UNIT_MS = 100 }; /* of counter.over, so that its 32 bits last for 13 years */
+enum { OVER_UNIT_MS = 100 }; /* of counter.excess_since, so that its 32 bits last for 13 years */
 
-/* Return the present time as a value of counter.over, where 0 means that there is no excess. */
+/* Return the present time as a value of counter.excess_since, where 0 means that there is no
+ * excess. */
 static uint32_t excess_start_time_now(void) {
     const uint32_t now = (uint32_t)(clock_boot() / OVER_UNIT_MS);
     return now != 0 ? now : 1;
@@ -23,7 +24,8 @@ void excess_on_count_raised(struct counter *counter, uint32_t old_count, uint32_
     uint32_t share =
         counter_enforced_share(counter, atomic_load_explicit(&counter->cap, memory_order_acquire));
     if (old_count <= share && new_count > share) {
-        atomic_store_explicit(&counter->over, excess_start_time_now(), memory_order_relaxed);
+        atomic_store_explicit(&counter->excess_since, excess_start_time_now(),
+                              memory_order_relaxed);
     }
 }
 
@@ -38,8 +40,8 @@ void excess_on_cap_lowered(const struct segment *segment, struct counter *counte
      * relaxed: independent of other data. With an old value, a reader computes an earlier
      * deadline. */
     if (!is_in_excess || count <= old_share ||
-        atomic_load_explicit(&counter->over, memory_order_relaxed) == 0) {
-        atomic_store_explicit(&counter->over, is_in_excess ? excess_start_time_now() : 0,
+        atomic_load_explicit(&counter->excess_since, memory_order_relaxed) == 0) {
+        atomic_store_explicit(&counter->excess_since, is_in_excess ? excess_start_time_now() : 0,
                               memory_order_relaxed);
     }
 }
@@ -90,7 +92,7 @@ uint64_t excess_release_deadline(const struct segment *segment, const struct cou
     }
 
     uint64_t drain_ms = atomic_load_explicit(&header->drain, memory_order_relaxed);
-    uint64_t over_since = atomic_load_explicit(&counter->over, memory_order_relaxed);
+    uint64_t over_since = atomic_load_explicit(&counter->excess_since, memory_order_relaxed);
     uint64_t session_end_ms = atomic_load_explicit(&header->session_end, memory_order_acquire);
     const bool in_session = segment_in_session(segment);
 

@@ -3,13 +3,14 @@
  * Publish, commit and withdraw a rule set while workers run. One process at a time does that,
  * and if it dies halfway, the next one finishes its work. These fields of the header take part:
  *
- *   rules       the generation of the active rule set; its lowest bit selects the buffer
- *   pending     the generation of the pending set, in the other buffer; 0: none
- *   published   the last generation that was pending, so that none is used twice
- *   ceiling     a version that is odd while the ceiling rule set, in a third buffer, is in force
- *   lowers      set after a withdrawal, until caps may rise again
- *   limits_gen  the limits generation; each change advances it, which makes all caps stale (caps.h)
- *   needs       the last limits generation that has changed which counters a connection needs
+ *   rules             the generation of the active rule set; its lowest bit selects the buffer
+ *   pending           the generation of the pending set, in the other buffer; 0: none
+ *   published         the last generation that was pending, so that none is used twice
+ *   ceiling_version   odd while the ceiling rule set, in a third buffer, is in force
+ *   only_lowers       set after a withdrawal, until caps may rise again
+ *   limits_gen        the limits generation; each change advances it, which makes all caps stale
+ *                     (caps.h)
+ *   needs_limits_gen  the last limits generation that has changed which counters a connection needs
  */
 #include "shm/limits/caps.h"
 
@@ -27,12 +28,14 @@ static void advance_limits_gen(const struct segment *segment, bool changes_count
     uint64_t limits_gen = atomic_load_explicit(&header->limits_gen, memory_order_relaxed);
     bool has_advanced = false;
     while (limits_gen != LIMITS_GEN_NONE && !has_advanced) {
-        /* header.needs can be ahead, if a predecessor has died between the two stores below. */
-        const uint64_t last_needs = atomic_load_explicit(&header->needs, memory_order_relaxed);
+        /* header.needs_limits_gen can be ahead, if a predecessor has died between the two stores
+         * below. */
+        const uint64_t last_needs =
+            atomic_load_explicit(&header->needs_limits_gen, memory_order_relaxed);
         const uint64_t next = (last_needs > limits_gen ? last_needs : limits_gen) + 1;
         if (changes_counters) {
             /* relaxed: followed by the limits generation */
-            atomic_store_explicit(&header->needs, next, memory_order_relaxed);
+            atomic_store_explicit(&header->needs_limits_gen, next, memory_order_relaxed);
             recount_schedule(header);
         }
 
@@ -112,7 +115,7 @@ void caps_publish_pending(const struct segment *segment, uint32_t me, const void
 }
 
 void caps_restore_to_active_rules(const struct segment *segment, bool died) {
-    atomic_store_explicit(&segment->header->lowers, 0, memory_order_relaxed);
+    atomic_store_explicit(&segment->header->only_lowers, 0, memory_order_relaxed);
     /* A process that has died may not have noted that connections need other counters. */
     advance_limits_gen(segment, /* changes_counters = */ died);
 }
@@ -120,14 +123,14 @@ void caps_restore_to_active_rules(const struct segment *segment, bool died) {
 void caps_set_ceiling_rules(const struct segment *segment, uint32_t me, const void *rules,
                             size_t size) {
     struct header *header = segment->header;
-    uint32_t version = atomic_load_explicit(&header->ceiling, memory_order_relaxed);
+    uint32_t version = atomic_load_explicit(&header->ceiling_version, memory_order_relaxed);
 
     /* First switch the old set off, by an even number. A reader may still use it while its bytes
      * change below, but then notices the new limits generation at its end. */
     const bool changes_counters =
         rule_set_needs_other_counters(segment, caps_ceiling_rules(segment));
     version += version % 2;
-    atomic_store_explicit(&header->ceiling, version, memory_order_release);
+    atomic_store_explicit(&header->ceiling_version, version, memory_order_release);
     advance_limits_gen(segment, changes_counters);
 
     /* Then write the new set, and switch it on. The fence is as in caps_publish_pending(). */
@@ -136,7 +139,7 @@ void caps_set_ceiling_rules(const struct segment *segment, uint32_t me, const vo
         memcpy(segment->rules[CEILING_BUFFER], rules, size);
         atomic_store_explicit(&header->rules_used[CEILING_BUFFER], (uint32_t)size,
                               memory_order_relaxed);
-        atomic_store_explicit(&header->ceiling, version + 1, memory_order_release);
+        atomic_store_explicit(&header->ceiling_version, version + 1, memory_order_release);
         advance_limits_gen(segment,
                            rule_set_needs_other_counters(segment, caps_ceiling_rules(segment)));
     }
@@ -152,7 +155,7 @@ void caps_withdraw_pending(const struct segment *segment) {
     }
 
     /* relaxed and release are enough, because the limits generation advances afterwards. */
-    atomic_store_explicit(&header->lowers, 1, memory_order_relaxed);
+    atomic_store_explicit(&header->only_lowers, 1, memory_order_relaxed);
     atomic_store_explicit(&header->pending, 0, memory_order_release);
     advance_limits_gen(segment, rule_set_needs_other_counters(
                                     segment, segment_rules_of_generation(segment, pending)));
@@ -164,7 +167,8 @@ int32_t caps_pending_base_share(const struct segment *segment, uint32_t index) {
     if (counter_name(segment, index, name) < 0 || !caps_get_counter_setup(segment, name, &setup)) {
         return -1;
     }
-    if (setup.node || !setup.changes || setup.keeps || setup.next.observed) {
+    if (setup.is_per_node || !setup.shares_change || setup.keeps_rate_shares ||
+        setup.next.observed) {
         return -1;
     }
     return setup.next.base_share;
@@ -188,7 +192,7 @@ void caps_activate_pending_rules(const struct segment *segment) {
     }
 
     /* relaxed: followed by the limits generation */
-    atomic_store_explicit(&header->lowers, 0, memory_order_relaxed);
+    atomic_store_explicit(&header->only_lowers, 0, memory_order_relaxed);
 
     /* If the set is active already, a predecessor has died after the commit below, perhaps before
      * it advanced the limits generation. */

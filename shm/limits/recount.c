@@ -305,17 +305,17 @@ static bool update_carried_over_counts(const struct pass *pass) {
 
 /* ---- passes ---------------------------------------------------------------------------------- */
 
-/* Run one pass, and count it off header.carried_over, which was `passes_left`. Without memory,
- * this stores no count, and the pass stays due.
+/* Run one pass, and count it off header.recount_passes_left, which was `passes_left`. Without
+ * memory, this stores no count, and the pass stays due.
  * @return true: a counter counts fewer connections than before */
 static bool run_recount_pass(const struct segment *segment, uint32_t me, uint32_t passes_left) {
     struct header *header = segment->header;
     /* seq_cst: a pass with a later number sees the same limits generation or a later one */
-    struct pass pass = {.segment = segment,
-                        .me = me,
-                        .number =
-                            atomic_fetch_add_explicit(&header->pass, 1, memory_order_seq_cst) + 1,
-                        .limits_gen = atomic_load_explicit(&header->needs, memory_order_seq_cst)};
+    struct pass pass = {
+        .segment = segment,
+        .me = me,
+        .number = atomic_fetch_add_explicit(&header->pass, 1, memory_order_seq_cst) + 1,
+        .limits_gen = atomic_load_explicit(&header->needs_limits_gen, memory_order_seq_cst)};
 
     bool counts_fewer = false;
     if (find_missing_slots(&pass)) {
@@ -324,7 +324,7 @@ static bool run_recount_pass(const struct segment *segment, uint32_t me, uint32_
         /* Passes go on for as long as any connection is carried over. */
         uint32_t next = pass.missing_count > 0 ? RECOUNT_PASSES : passes_left - 1;
         /* If this fails, limits have changed or another pass has ended. */
-        atomic_compare_exchange_strong_explicit(&header->carried_over, &passes_left, next,
+        atomic_compare_exchange_strong_explicit(&header->recount_passes_left, &passes_left, next,
                                                 memory_order_relaxed, memory_order_relaxed);
     }
 
@@ -334,6 +334,6 @@ static bool run_recount_pass(const struct segment *segment, uint32_t me, uint32_
 
 bool recount_run_if_due(const struct segment *segment, uint32_t me) {
     uint32_t passes_left =
-        atomic_load_explicit(&segment->header->carried_over, memory_order_relaxed);
+        atomic_load_explicit(&segment->header->recount_passes_left, memory_order_relaxed);
     return passes_left != 0 && run_recount_pass(segment, me, passes_left);
 }

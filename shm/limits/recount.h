@@ -23,7 +23,7 @@
 enum { RECOUNT_PASSES = 2 };
 static inline void recount_schedule(struct header *header) {
     /* relaxed: the limits generation changes afterwards */
-    atomic_store_explicit(&header->carried_over, RECOUNT_PASSES, memory_order_relaxed);
+    atomic_store_explicit(&header->recount_passes_left, RECOUNT_PASSES, memory_order_relaxed);
 }
 
 /** Recount the carried-over connections if a pass is due. Otherwise this costs one load.

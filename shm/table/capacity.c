@@ -48,7 +48,7 @@ static void finish_counter_removal(const struct segment *segment, uint32_t index
     }
 
     /* Clear its bit, so that the bridge's scans of rate limits skip it. relaxed: this is published
-     * with `use`. */
+     * with `entry_state`. */
     atomic_fetch_and_explicit(&segment->rated[index / COUNTER_BITMAP_BITS],
                               ~(UINT64_C(1) << index % COUNTER_BITMAP_BITS), memory_order_relaxed);
 
@@ -59,7 +59,8 @@ static void finish_counter_removal(const struct segment *segment, uint32_t index
         counter_free_name_entries(segment, index);
         next_kind = ENTRY_FREE;
     }
-    atomic_store_explicit(&counter->use, pack_entry_state(0, next_kind), memory_order_release);
+    atomic_store_explicit(&counter->entry_state, pack_entry_state(0, next_kind),
+                          memory_order_release);
     atomic_fetch_sub_explicit(&segment->header->counters_used, 1, memory_order_relaxed);
 }
 
@@ -87,7 +88,8 @@ static bool evict_idle_counter(const struct segment *segment, uint32_t me, uint3
     /* seq_cst: the word before `pinned`. If the bridge pins the counter later, it replaces the
      * word. */
     uint64_t word = atomic_load_explicit(&counter->word, memory_order_seq_cst);
-    if (entry_state_kind(atomic_load_explicit(&counter->use, memory_order_acquire)) != ENTRY_LIVE) {
+    if (entry_state_kind(atomic_load_explicit(&counter->entry_state, memory_order_acquire)) !=
+        ENTRY_LIVE) {
         return false;
     }
 

@@ -65,7 +65,7 @@ static uint32_t claim_free_entry(const struct segment *segment, uint32_t me,
         uint32_t index =
             atomic_fetch_add_explicit(&header->cursor, stride, memory_order_relaxed) % table_size;
         struct counter *counter = &segment->counters[index];
-        uint32_t state = atomic_load_explicit(&counter->use, memory_order_relaxed);
+        uint32_t state = atomic_load_explicit(&counter->entry_state, memory_order_relaxed);
         if (entry_state_kind(state) != ENTRY_FREE) {
             continue;
         }
@@ -75,7 +75,7 @@ static uint32_t claim_free_entry(const struct segment *segment, uint32_t me,
          */
         atomic_store_explicit(&segment->owners[me].claims[claim_number], index + 1,
                               memory_order_relaxed);
-        if (atomic_compare_exchange_strong_explicit(&counter->use, &state,
+        if (atomic_compare_exchange_strong_explicit(&counter->entry_state, &state,
                                                     pack_entry_state(me, ENTRY_CLAIMED),
                                                     memory_order_acq_rel, memory_order_relaxed)) {
             atomic_fetch_add_explicit(&header->counters_used, 1, memory_order_relaxed);
@@ -132,7 +132,7 @@ static void end_claims(const struct segment *segment, uint32_t owner, bool keep)
         /* The compare-and-swap fails if the claim was noted but never won, or has ended already.
          * Only an entry that it frees is subtracted from the total. */
         if (counter != NULL &&
-            atomic_compare_exchange_strong_explicit(&counter->use, &claimed_state,
+            atomic_compare_exchange_strong_explicit(&counter->entry_state, &claimed_state,
                                                     pack_entry_state(0, next_kind),
                                                     memory_order_acq_rel, memory_order_relaxed) &&
             !keep) {
@@ -313,7 +313,7 @@ static void fill_counter_entry(struct counter *counter, const struct name_words 
 
     atomic_store_explicit(&counter->wait, 0, memory_order_relaxed);
     atomic_store_explicit(&counter->yield, 0, memory_order_relaxed);
-    atomic_store_explicit(&counter->expected, 0, memory_order_relaxed);
+    atomic_store_explicit(&counter->retry_at, 0, memory_order_relaxed);
     atomic_store_explicit(&counter->carried_over, 0, memory_order_relaxed);
     atomic_store_explicit(&counter->takes, 0, memory_order_relaxed);
     atomic_store_explicit(&counter->refusals, 0, memory_order_relaxed);
@@ -324,13 +324,13 @@ static void fill_counter_entry(struct counter *counter, const struct name_words 
     atomic_store_explicit(&counter->ceiling, entry_generation, memory_order_relaxed);
     atomic_store_explicit(&counter->grant, 0, memory_order_relaxed);
     atomic_store_explicit(&counter->throttle, 0, memory_order_relaxed);
-    atomic_store_explicit(&counter->first, 0, memory_order_relaxed);
+    atomic_store_explicit(&counter->priority_state, 0, memory_order_relaxed);
     atomic_store_explicit(&counter->turns, 0, memory_order_relaxed);
     atomic_store_explicit(&counter->length, name->length, memory_order_relaxed);
     atomic_store_explicit(&counter->cluster_in_use, 0, memory_order_relaxed);
     atomic_store_explicit(&counter->contended, 0, memory_order_relaxed);
     atomic_store_explicit(&counter->pinned, 0, memory_order_relaxed);
-    atomic_store_explicit(&counter->needed, 0, memory_order_relaxed);
+    atomic_store_explicit(&counter->needed_at, 0, memory_order_relaxed);
 }
 
 /* Set or clear the entry's bit in the set of rate limits. relaxed: as in fill_counter_entry() */
@@ -444,7 +444,7 @@ int counter_insert(const struct segment *segment, uint32_t me, const char *name,
 /* ---- reading --------------------------------------------------------------------------------- */
 
 bool counter_is_live(const struct counter *counter) {
-    uint32_t use = atomic_load_explicit(&counter->use, memory_order_acquire);
+    uint32_t use = atomic_load_explicit(&counter->entry_state, memory_order_acquire);
     uint32_t generation = atomic_load_explicit(&counter->generation, memory_order_acquire);
 
     /* An entry that is CLAIMED and has an even generation is in the table, although its inserter
@@ -627,9 +627,9 @@ void counter_free_name_entries(const struct segment *segment, uint32_t index) {
     /* Free the last part first, so that the links to each part stay until it is free. */
     while (count-- > 0) {
         uint32_t part_state = pack_entry_state(0, ENTRY_PART);
-        if (atomic_compare_exchange_strong_explicit(&segment->counters[part_links[count] - 1].use,
-                                                    &part_state, pack_entry_state(0, ENTRY_FREE),
-                                                    memory_order_acq_rel, memory_order_relaxed)) {
+        if (atomic_compare_exchange_strong_explicit(
+                &segment->counters[part_links[count] - 1].entry_state, &part_state,
+                pack_entry_state(0, ENTRY_FREE), memory_order_acq_rel, memory_order_relaxed)) {
             atomic_fetch_sub_explicit(&segment->header->counters_used, 1, memory_order_relaxed);
         }
     }
@@ -646,7 +646,7 @@ void counter_recover_interrupted_insert(const struct segment *segment, uint32_t 
     /* Find out whether the owner had linked the entry before it died. Search again while the result
      * is CHAIN_CHANGED, up to CHAIN_TRIES times. */
     int place = NOT_IN_CHAIN;
-    if (atomic_load_explicit(&counter->use, memory_order_acquire) ==
+    if (atomic_load_explicit(&counter->entry_state, memory_order_acquire) ==
         pack_entry_state(victim, ENTRY_CLAIMED)) {
         uint64_t head;
         _Atomic uint32_t *previous;

@@ -3,8 +3,8 @@
  * Let priority callers go first at a counter, without starving the others (priority.h). A caller
  * is `listed` if the option `first` lists its binding, and otherwise it is ordinary.
  *
- * All state is in one word, counter.first. PRIORITY_WAITS keeps free slots for priority callers.
- * While ORDINARY_WAITS is set, too, the word counts a streak of priority callers that were
+ * All state is in one word, counter.priority_state. PRIORITY_WAITS keeps free slots for priority
+ * callers. While ORDINARY_WAITS is set, too, the word counts a streak of priority callers that were
  * served. After three of them, the next slot is for an ordinary caller, which ends the streak.
  * The time in the word makes all this a lease, which only the callers that have the turn renew.
  *
@@ -24,8 +24,8 @@
 #include "shm/table/counter.h"
 #include "shm/wait/fairness.h"
 
-/* counter.first: {when it was renewed:12, priority callers served in a row:2, ORDINARY_WAITS:1,
- * PRIORITY_WAITS:1, priority_last_served_binding():16} */
+/* counter.priority_state: {when it was renewed:12, priority callers served in a row:2,
+ * ORDINARY_WAITS:1, PRIORITY_WAITS:1, priority_last_served_binding():16} */
 enum {
     PRIORITY_WAITS = FAIRNESS_BINDINGS,  /* a priority caller wants a slot */
     ORDINARY_WAITS = 2 * PRIORITY_WAITS, /* an ordinary one was refused since the last was served */
@@ -164,8 +164,8 @@ static uint32_t state_after_acquire(uint32_t word, bool listed, bool more_are_wa
  * @return false: the state has changed meanwhile, and *word is the new one */
 static bool swap_priority_state(struct counter *counter, uint32_t *word, uint32_t next) {
     return next == *word ||
-           atomic_compare_exchange_weak_explicit(&counter->first, word, next, memory_order_relaxed,
-                                                 memory_order_relaxed);
+           atomic_compare_exchange_weak_explicit(&counter->priority_state, word, next,
+                                                 memory_order_relaxed, memory_order_relaxed);
 }
 
 /* An ordinary caller leaves a state of 0 alone, so that acquires stay on their fast path. */

@@ -2,9 +2,9 @@
 #pragma once
 /**
  * Priority for the bindings that the option `first` lists, so that transactional mail overtakes a
- * campaign. A refused priority caller leaves a note in counter.first, and other callers then leave
- * free slots alone until it is served. To prevent starvation, waiting ordinary callers still get
- * every fourth slot.
+ * campaign. A refused priority caller leaves a note in counter.priority_state, and other callers
+ * then leave free slots alone until it is served. To prevent starvation, waiting ordinary callers
+ * still get every fourth slot.
  *
  * The note is a lease of PRIORITY_MS, which a waiting caller renews. So a stopped or killed caller
  * keeps slots idle for no longer than that. While no priority caller waits, the word is 0, and
@@ -20,7 +20,7 @@ enum { PRIORITY_MS = 160 }; /* longer than REAP_EVERY_MS, after which each waite
 enum priority_turn { PRIORITY_ANYBODY, PRIORITY_LISTED, PRIORITY_OTHERS };
 
 static inline uint32_t priority_load_state(const struct counter *counter) {
-    return atomic_load_explicit(&counter->first, memory_order_relaxed);
+    return atomic_load_explicit(&counter->priority_state, memory_order_relaxed);
 }
 
 /** Return whether `first` lists this binding for the counter. */

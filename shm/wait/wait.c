@@ -113,7 +113,7 @@ void wait_cancel_claim_of_next_slot(struct counter *counter, uint32_t since) {
  * arrived. */
 static void leave_slot_for_nonblocking_caller(struct counter *counter, const struct wait_turn *turn,
                                               uint32_t value) {
-    uint16_t retry_at = atomic_load_explicit(&counter->expected, memory_order_relaxed);
+    uint16_t retry_at = atomic_load_explicit(&counter->retry_at, memory_order_relaxed);
     if (retry_at == 0) {
         return;
     }
@@ -121,12 +121,12 @@ static void leave_slot_for_nonblocking_caller(struct counter *counter, const str
     const uint64_t now = now_in_quarter_ms();
     const uint32_t releases = (value - turn->first) / STEP_UNIT;
     const uint64_t between_releases = (now - turn->since) / (releases != 0 ? releases : 1);
-    /* counter.expected has only the last 16 bits of a time, so take the signed difference. */
+    /* counter.retry_at has only the last 16 bits of a time, so take the signed difference. */
     const int16_t until_retry = (int16_t)(retry_at - (uint16_t)now);
 
     /* Only the waiter that clears the announcement pauses. relaxed: this decides nothing else */
     if (until_retry > 0 && (uint64_t)until_retry <= between_releases &&
-        atomic_compare_exchange_strong_explicit(&counter->expected, &retry_at, 0,
+        atomic_compare_exchange_strong_explicit(&counter->retry_at, &retry_at, 0,
                                                 memory_order_relaxed, memory_order_relaxed)) {
         const struct timespec pause = to_timespec((uint64_t)until_retry + 1);
         (void)nanosleep(&pause, NULL);
@@ -412,11 +412,11 @@ void wait_announce_retry(struct counter *counter, struct wait_pass *pass) {
     /* If there are several such callers, keep the one that comes first. So store this time if none
      * is announced, if the announced one has passed, or if this one is earlier. Only 16 bits of a
      * time are stored, and 0 means none. */
-    const uint16_t announced = atomic_load_explicit(&counter->expected, memory_order_relaxed);
+    const uint16_t announced = atomic_load_explicit(&counter->retry_at, memory_order_relaxed);
     const uint16_t retry_at = (uint16_t)(now + pass->pause);
     if (announced == 0 || (int16_t)(announced - (uint16_t)now) <= 0 ||
         (int16_t)(retry_at - announced) < 0) {
-        atomic_store_explicit(&counter->expected, retry_at != 0 ? retry_at : 1,
+        atomic_store_explicit(&counter->retry_at, retry_at != 0 ? retry_at : 1,
                               memory_order_relaxed);
     }
 }

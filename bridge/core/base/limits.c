@@ -74,7 +74,7 @@ bool local_limit_rises(const struct core *core, const struct counter *counter) {
            shares_survive_limit_increase(holders, counter->limit.slots, counter->pending.slots);
 }
 
-bool core_pending_lowers_limit(const struct core *core) {
+bool core_pending_changes_limit(const struct core *core) {
     for (uint32_t key = 0; key < core->keys; key++) {
         const struct counter *counter = &core->counter[key];
         if (counter->defined && local_limit_changes(core, counter)) {

@@ -147,7 +147,7 @@ static bool must_be_watched(const struct core *core, uint64_t now, const struct 
     return counter->in_use > counter->reserve && !core_in_session(core, now);
 }
 
-void local_update_polled_counter_set(struct core *core, uint64_t now, struct counter *counter) {
+void local_update_watched_counter_set(struct core *core, uint64_t now, struct counter *counter) {
     const bool must_watch = must_be_watched(core, now, counter);
 
     if (must_watch && counter->watch == 0) {

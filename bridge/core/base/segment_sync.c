@@ -164,7 +164,7 @@ void core_counter_restore(struct core *core, uint32_t key, int32_t share, uint64
     counter->grant = grant;
     set_in_use(counter, in_use);
     counter->wants = core_clamp(wants);
-    local_update_polled_counter_set(core, /* now = */ 0, counter);
+    local_update_watched_counter_set(core, /* now = */ 0, counter);
 }
 
 void core_counter_set_priority_demand(struct core *core, uint32_t key, int32_t first) {
@@ -192,7 +192,7 @@ bool local_counter_update(struct core *core, uint64_t now, uint32_t key, int32_t
     set_in_use(counter, in_use);
     counter->wants = core_clamp(wants);
     counter->scanned = core->member.scan == SCAN_RUNS;
-    local_update_polled_counter_set(core, now, counter);
+    local_update_watched_counter_set(core, now, counter);
 
     const int32_t cap = local_slot_cap(core, now, counter);
     const bool has_new_shortage =
@@ -228,7 +228,7 @@ bool local_share_applied(struct core *core, uint64_t now, uint32_t key, uint64_t
     set_in_use(counter, in_use);
 
     schedule_poll_of_draining_counter(core, now, counter);
-    local_update_polled_counter_set(core, now, counter);
+    local_update_watched_counter_set(core, now, counter);
     schedule_heartbeat_soon(core, now);
     return true;
 }

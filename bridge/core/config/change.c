@@ -147,7 +147,7 @@ static void recompute_from_configs(struct core *core, uint64_t now) {
         struct counter *counter = &core->counter[key];
         if (counter->defined) {
             local_compute_base_shares(core, counter);
-            local_update_polled_counter_set(core, now, counter);
+            local_update_watched_counter_set(core, now, counter);
         }
     }
 }

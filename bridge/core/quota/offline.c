@@ -119,7 +119,7 @@ void offline_set_usage_bounds(struct core *core, uint64_t now, const struct core
     for (uint32_t i = 0; i < count; i++) {
         struct counter *counter = &core->counter[key[i]];
         counter->offline_bound = (int32_t)core_min_u64(bound[i], MAX_ENCODED_BOUND);
-        local_update_polled_counter_set(core, now, counter);
+        local_update_watched_counter_set(core, now, counter);
     }
 
     core->quota.offline.has_numbers = true;

@@ -92,7 +92,7 @@ void demand_request_needed_shares(const slotshare *handle, const slotshare_count
         if (i < refused) {
             /* This counter has not refused the caller, so note when it was needed. 0 means never,
              * so store 1 instead. relaxed: request_larger_share() publishes it */
-            atomic_store_explicit(&entry->needed, now + (now == 0), memory_order_relaxed);
+            atomic_store_explicit(&entry->needed_at, now + (now == 0), memory_order_relaxed);
         }
         request_larger_share(&handle->segment, counters->counter[i].index);
     }

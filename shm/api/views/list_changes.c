@@ -25,7 +25,7 @@ static bool add_throttles_to_listing(const struct segment *segment, struct conf_
 
     for (uint32_t row = 0; throttle_next(segment, &row, &found);) {
         if (!caps_get_counter_setup(segment, found.override.counter, &setup) ||
-            setup.lowered == 0) {
+            setup.throttled_limit == 0) {
             continue;
         }
 

@@ -224,7 +224,7 @@ static uint32_t count_entries_to_scan(const struct segment *segment) {
     /* If entries in use are missing before the cursor, its number has overflowed. */
     uint32_t found = 0;
     for (uint32_t i = 0; i < cursor; i++) {
-        found += entry_state_kind(READ(segment->counters[i].use)) != ENTRY_FREE;
+        found += entry_state_kind(READ(segment->counters[i].entry_state)) != ENTRY_FREE;
     }
     return found >= used ? cursor : count;
 }
@@ -247,7 +247,7 @@ int slotshare_stat_details(slotshare *handle, slotshare_detail_visitor visit, vo
         struct slotshare_counter_stat counter;
         struct slotshare_detail detail;
         /* Check this first, because most entries of a large table are free. */
-        if (entry_state_kind(READ(segment->counters[i].use)) == ENTRY_FREE ||
+        if (entry_state_kind(READ(segment->counters[i].entry_state)) == ENTRY_FREE ||
             !fill_counter_stat(&view, i, &counter, &detail)) {
             continue;
         }

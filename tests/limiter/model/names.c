@@ -33,8 +33,8 @@ CHECK(inserter_dies) {
     world_create(1, 0);
     world_run_and_kill(insert_first, insert_first);
     assert(READ(entries[found[2]].generation) == generation[2]);
-    assert(entry_state_kind(READ(entries[found[2]].use)) == ENTRY_LIVE);
-    assert(entry_state_kind(READ(entries[!found[2]].use)) == ENTRY_FREE);
+    assert(entry_state_kind(READ(entries[found[2]].entry_state)) == ENTRY_LIVE);
+    assert(entry_state_kind(READ(entries[!found[2]].entry_state)) == ENTRY_FREE);
 }
 
 /* ---- while counter 0 is retired -------------------------------------------------------------- */

@@ -124,7 +124,8 @@ PLACE_TEST(each_name_once_whoever_dies,
     assert_false(capacity_is_nearly_exhausted(&handle->segment));
     /* dead processes have not kept entries */
     for (uint32_t i = 0; i < counter_count(&handle->segment); i++) {
-        entries -= entry_state_kind(atomic_load(&handle->segment.counters[i].use)) != ENTRY_FREE;
+        entries -=
+            entry_state_kind(atomic_load(&handle->segment.counters[i].entry_state)) != ENTRY_FREE;
     }
     assert_int_equal(entries, 0);
 }

@@ -217,7 +217,7 @@ PLACE_TEST(a_slot_is_left_to_one_that_only_tries, limits) {
         last = clock_coarse();
         assert_int_equal(try_at(handle, &counter, 0), SLOTSHARE_FULL);
     }
-    assert_int_not_equal(atomic_load(&entry->expected), 0);
+    assert_int_not_equal(atomic_load(&entry->retry_at), 0);
     assert_int_equal(slotshare_release(handle, slot), SLOTSHARE_OK);
     ended(woken);
     assert_true(clock_coarse() - last >= TRIES_MS - 10); /* minus a tick */

@@ -342,7 +342,7 @@ PLACE_TEST(a_full_limit_takes_nothing_from_other_nodes_until_the_waiter_loses, T
     set_share(control, "limit:tx", 0);
     set_share(control, "limit:all", 1);
     await_tries(handle, "limit:tx");
-    assert_int_not_equal(counter_of(handle, "limit:all")->needed, 0);
+    assert_int_not_equal(counter_of(handle, "limit:all")->needed_at, 0);
     slotshare_queue_close(queue);
 }
 

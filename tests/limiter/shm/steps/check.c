@@ -75,7 +75,7 @@ void world_reap(struct world *world) {
     /* The next process that needs room finishes what a dead one was retiring. */
     for (uint32_t i = 0; i < counter_count(world->segment); i++) {
         const struct counter *counter = &world->segment->counters[i];
-        if (entry_state_kind(counter->use) == ENTRY_LIVE &&
+        if (entry_state_kind(counter->entry_state) == ENTRY_LIVE &&
             counter_word_count(counter->word) == COUNT_EVICTED) {
             world->segment->header->sweep = i;
             (void)capacity_evict_idle_counters(world->handle, world->me, 1);
@@ -180,7 +180,7 @@ static void check_parts(struct world *world, struct survey *survey, uint32_t ind
     for (uint32_t done = NAME_INLINE; done < words; done += NAME_PART) {
         const struct counter_part *part = counter_name_part(world->segment, next);
         if (part == NULL ||
-            entry_state_kind(world->segment->counters[next - 1].use) != ENTRY_PART) {
+            entry_state_kind(world->segment->counters[next - 1].entry_state) != ENTRY_PART) {
             WRONG("%s: a part of counter %u's name is missing", when, index);
             return;
         }
@@ -206,7 +206,7 @@ static void check_live(struct world *world, struct survey *survey, uint32_t i, c
     }
     check_parts(world, survey, i, when);
     for (uint32_t k = 0; k < i; k++) {
-        if (entry_state_kind(world->segment->counters[k].use) == ENTRY_LIVE &&
+        if (entry_state_kind(world->segment->counters[k].entry_state) == ENTRY_LIVE &&
             same_name(counter, &world->segment->counters[k])) {
             WRONG("%s: counters %u and %u are one name", when, k, i);
         }
@@ -245,7 +245,7 @@ static void check_shares(struct world *world, struct survey *survey, const char 
     for (uint32_t i = 0; i < counter_count(world->segment); i++) {
         const struct counter *counter = &world->segment->counters[i];
         char name[SLOTSHARE_COUNTER_MAX + 1];
-        if (entry_state_kind(counter->use) != ENTRY_LIVE ||
+        if (entry_state_kind(counter->entry_state) != ENTRY_LIVE ||
             counter_name(world->segment, i, name) < 0) {
             continue;
         }
@@ -273,7 +273,7 @@ void world_check_room(struct world *world) {
 
 static void check_entries(struct world *world, struct survey *survey, const char *when) {
     for (uint32_t i = 0; i < counter_count(world->segment); i++) {
-        uint32_t use = world->segment->counters[i].use;
+        uint32_t use = world->segment->counters[i].entry_state;
         survey->entries += entry_state_kind(use) != ENTRY_FREE;
         if (entry_state_kind(use) == ENTRY_LIVE) {
             check_live(world, survey, i, when);
@@ -282,7 +282,7 @@ static void check_entries(struct world *world, struct survey *survey, const char
         }
     }
     for (uint32_t i = 0; i < counter_count(world->segment); i++) {
-        uint32_t kind = entry_state_kind(world->segment->counters[i].use);
+        uint32_t kind = entry_state_kind(world->segment->counters[i].entry_state);
         uint32_t wanted = kind == ENTRY_LIVE || kind == ENTRY_PART;
         if (survey->linked[i] != wanted || kind == ENTRY_CLAIMED) {
             WRONG("%s: entry %u of kind %u is linked %u times", when, i, kind, survey->linked[i]);

@@ -40,7 +40,7 @@ static void check_cap(struct world *world, uint32_t index, bool committed) {
     const struct counter *counter = &world->segment->counters[index];
     struct counter_setup setup;
     char name[SLOTSHARE_COUNTER_MAX + 1];
-    if (entry_state_kind(counter->use) != ENTRY_LIVE ||
+    if (entry_state_kind(counter->entry_state) != ENTRY_LIVE ||
         counter_name(world->segment, index, name) < 0) {
         return;
     }

@@ -255,7 +255,7 @@ static void count_point(struct world *world, const struct op *op, int place, int
     }
     struct counter *all = &world->segment->counters[world->under_all.counter[0].index];
     all->carried_over = 0;
-    world->segment->header->carried_over = RECOUNT_PASSES;
+    world->segment->header->recount_passes_left = RECOUNT_PASSES;
     walk(world, op, place);
     world_reap(world);
     const int counted = counter_in_use(world->segment, all);

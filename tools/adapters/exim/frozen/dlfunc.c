@@ -194,7 +194,7 @@ static const char *reserve(const struct settings *settings,
     }
 
     const char *refusal = acquire_or_refuse(settings, connection, /* ends = */ "", local_part);
-    slot_on_connection_failure(settings, connection); /* Exim may not open one after all */
+    slot_note_no_connection(settings, connection); /* Exim may not open one after all */
     return refusal;
 }
 
@@ -283,7 +283,7 @@ int slotshare_event(unsigned char **yield, int argc, unsigned char *argv[]) {
 
     for (size_t i = 0; i < ARRAY_SIZE(replies); i++) {
         if (strcmp(event, replies[i][REPLY_EVENT]) == 0) {
-            slot_on_connection_failure(&settings, &to);
+            slot_note_no_connection(&settings, &to);
             slot_report_smtp_reply(&settings, &to, data, replies[i][REPLY_DIGITS]);
         }
     }

@@ -59,8 +59,8 @@ int slot_on_smtp_greeting(const struct settings *settings,
 
 /** Note that the last slot has no connection, because the attempt has failed, or has not begun. The
  * slot can serve the next address, but ends with this process. */
-void slot_on_connection_failure(const struct settings *settings,
-                                const struct slotshare_connection *connection);
+void slot_note_no_connection(const struct settings *settings,
+                             const struct slotshare_connection *connection);
 
 /** Check whether this connection would get a slot now, without acquiring one.
  * @return SLOTSHARE_OK, SLOTSHARE_FULL, or an error. */

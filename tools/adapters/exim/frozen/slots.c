@@ -505,8 +505,8 @@ int slot_on_smtp_greeting(const struct settings *settings,
     return result;
 }
 
-void slot_on_connection_failure(const struct settings *settings,
-                                const struct slotshare_connection *connection) {
+void slot_note_no_connection(const struct settings *settings,
+                             const struct slotshare_connection *connection) {
     if (attempt.unconnected != NULL) {
         empty_box();
     } else {

@@ -119,7 +119,7 @@ static bool must_leave_capacity(const struct request *request, const struct boun
     return unused - claim->recipients < count_recipients(request);
 }
 
-bool large_message_comes_first(struct service *service, const struct request *request) {
+bool large_message_must_yield(struct service *service, const struct request *request) {
     struct slotshare_explanation why;
     struct limits_view limits;
     if (service_clock() >= all_lapse_at ||

@@ -17,4 +17,4 @@ void large_message_note_request(struct service *service, const struct request *r
 void large_message_note_slot(const struct request *request, const struct limits_view *limits);
 
 /** Would this request use capacity that another message has claimed? */
-bool large_message_comes_first(struct service *service, const struct request *request);
+bool large_message_must_yield(struct service *service, const struct request *request);

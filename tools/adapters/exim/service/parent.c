@@ -281,7 +281,7 @@ static void reserve(struct service *service, struct client *client) {
     } else if (needs_probe(service, request)) {
         part->probe = (struct probe){.host = host, .until = service_clock() + PROBE_MS};
         client_append(client, "ok\n");
-    } else if (large_message_comes_first(service, request)) {
+    } else if (large_message_must_yield(service, request)) {
         on_slot_reservation_failed(service, client, SLOTSHARE_FULL);
     } else {
         acquire_slot_until_process_exit(service, client, &hooks);
