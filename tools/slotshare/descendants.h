@@ -9,7 +9,7 @@
 enum descendants {
     DESCENDANTS_IDLE, /**< all sleep, and have no socket that counts below */
     /** One runs, or has a socket other than TCP, as while it looks up a name. Such a socket does
-     * not count as standard input, output or error. */
+     * not count if it is the standard input, output or error. */
     DESCENDANTS_ACTIVE,
     DESCENDANTS_CONNECTED /**< one has a TCP socket that does not listen, or cannot be inspected */
 };

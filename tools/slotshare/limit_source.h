@@ -25,8 +25,8 @@ int limits_open(const struct command *self, const char *config, const struct bri
 void limits_free(struct limits *limits);
 
 /** Explain a connection under these limits, as slotshare_explain() does, or a counter, as
- * slotshare_explain_counter() does. A file has no usage, so then only out->count and the fields
- * that describe each limit are set.
+ * slotshare_explain_counter() does. A file has no usage, so then only out->count is set, and of
+ * each entry: counter, section, option, scope, limit, seconds, observed and source.
  * @param counter  the name of the counter; "": explain the connection */
 int limits_explain(const struct limits *limits, const struct slotshare_connection *connection,
                    const char *counter, struct slotshare_explanation *out);

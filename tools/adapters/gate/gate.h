@@ -106,7 +106,7 @@ struct flow;
 enum standing {
     STANDING_READY,
     STANDING_SECOND,  /**< not yet: another attempt of its program comes first */
-    STANDING_HOPELESS /**< its address does not answer, so it gets only an unwanted slot */
+    STANDING_HOPELESS /**< its address is silent, so it gets only a slot that nobody waits for */
 };
 
 /** The operations of one mode, direct or relay. */

@@ -1,16 +1,17 @@
 /* SPDX-License-Identifier: MIT */
 /* slotshare-gate (gate.h): its command line, its start and stop, and the main loop.
  *
- * The process can end in three ways:
+ * The process can end in four ways after it has started:
  *
  * - Switched off: after SIGTERM or SIGINT, it removes its firewall rules and files, and mail
  *   passes.
  * - To restart: after SIGHUP, or if another version needs a new segment, it executes itself again,
  *   or exits with EX_TEMPFAIL so that it is started again.
+ * - Failed: if it cannot keep its firewall rules loaded, it exits with EX_OSERR.
  * - Killed: it cleans nothing up.
  *
- * In the last two cases, some rules stay. With --if-ended wait, they hold new connections until
- * the next gate runs. The status file shows the next gate how the previous one has ended. */
+ * Only switching off removes all rules. With --if-ended wait, those that stay hold new connections
+ * until the next gate runs. The status file shows the next gate how the previous one has ended. */
 #include <arpa/inet.h>
 #include <errno.h>
 #include <fcntl.h>

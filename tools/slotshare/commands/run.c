@@ -212,8 +212,8 @@ static bool poll_descendants(struct watch *watch) {
 }
 
 /* Make all copies of slot_fd stop holding the slot, because daemons may have inherited some.
- * slot_fd is usually a socket whose queue has the descriptor with the lock, which receiving the
- * message closes. Rarely, it is that descriptor itself: see lock_keep_in_socket(). */
+ * slot_fd is usually a socket whose queue has the descriptor with the lock, and receiving the
+ * message closes that. Rarely, slot_fd is that descriptor itself: see lock_keep_in_socket(). */
 static void release_inherited_slot_lock(int slot_fd) {
     const struct flock all = {.l_type = F_UNLCK, .l_whence = SEEK_SET};
     char byte;
@@ -383,8 +383,8 @@ static int run_in_slot(const struct command *self, slotshare *handle,
 
     int status;
     if (result == SLOTSHARE_FULL || result == SLOTSHARE_ERECIPIENTS) {
-        /* A counter that is named is explained for one recipient, which may fit where several do
-         * not. */
+        /* report_refusal() would explain `exhausted` for one recipient, which may fit where
+         * several do not. */
         status = report_refusal(self, handle, recipients > 1 ? NULL : exhausted);
     } else if (fd_or_error < 0) {
         status = command_print_library_error(self->program, fd_or_error, "");

@@ -3,8 +3,8 @@
 /** slotshare explain: say why the decisive limit refuses mail, and who holds its slots. */
 #include "tools/slotshare/explain/explain.h"
 
-/** Write who holds the slots of the decisive limit, and which nodes cannot be reached, as in "
- * (mta1 3, mta2 2, mta3 down)". Write nothing if there are neither. */
+/** Write who holds the slots of the decisive limit, and which nodes cannot be reached, as in
+ * " (mta1 3, mta2 2, mta3 down)". Write nothing if there are neither. */
 void explain_write_slot_holders(FILE *line, const struct findings *facts);
 
 /** Return "used", or "counted" if a part of the usage of a rate limit is only assumed. */

@@ -16,7 +16,7 @@ void explain_write_obstacle(FILE *line, const struct findings *facts,
 /** What the answer has said so far. */
 struct answer_state {
     const struct problem *obstacle;      /**< the obstacle that it has named; NULL: none */
-    const struct slotshare_limit *limit; /**< the limit that it has described; NULL: none */
+    const struct slotshare_limit *limit; /**< it has described this and its override; NULL: none */
     bool waits;                          /**< it has said that mail waits for `limit` */
     bool pace;                           /**< the mail has a pace, which it describes */
 };

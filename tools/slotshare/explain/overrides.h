@@ -16,7 +16,8 @@ bool override_creates_new_section(const json_t *override, const struct slotshare
  * override of NULL counts as in force. */
 bool override_is_in_force(const json_t *override, const struct slotshare_limit *limit);
 
-/** Return the override that sets this limit, or else the last one that is pending; NULL: none. */
+/** Return the override that sets this limit, unless a later one is pending. If none sets it, return
+ * the last one. NULL: it has none. */
 const json_t *explain_find_override_of_limit(const struct findings *facts,
                                              const struct slotshare_limit *limit);
 

@@ -294,7 +294,7 @@ static bool start_direct_mode(void) {
     static struct watcher log_watcher = {read_logged_packets};
     static struct watcher queue_watcher = {read_queued_packets};
 
-    /* The log group before that of --listen, which has the DNS answers (reverse_names.c). */
+    /* The log group with the number of --listen is taken by the DNS answers (reverse_names.c). */
     log_fd = packet_log_open((int)settings.listen - 1, LOGGED_BYTES, LOGGED_AT_ONCE);
     queue_fd = log_fd >= 0 ? packet_queue_open((int)settings.listen) : -1;
     if (queue_fd < 0 || !gate_watch_fd(log_fd, EPOLLIN, &log_watcher) ||

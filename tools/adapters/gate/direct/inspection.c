@@ -243,8 +243,8 @@ static void inspect_program_packet(struct flow *flow, struct queued *queued) {
         return;
     }
     if (seq_after(packet->seq, inspection->passed_seq)) {
-        packet_queue_drop(
-            &queued->ticket); /* it is behind a held or lost packet, and TCP repeats it */
+        /* It is behind a held or lost packet, and TCP repeats it. */
+        packet_queue_drop(&queued->ticket);
         return;
     }
 

@@ -3,9 +3,9 @@
  * that checks all flows and frees the ended ones. The helpers that both modes need for replies
  * and limits are here, too.
  *
- * A flow that ends is only marked FLOW_GONE, so pointers to it stay valid until the end of the
- * next sweep. Two counts follow the changes of stage, and `gate_segment.uses` follows those of
- * the claim. */
+ * A flow that ends is only marked FLOW_GONE, so pointers to it stay valid until a sweep frees it,
+ * as its last step. `flow_count` and `waiting_count` follow the changes of stage, and
+ * `gate_segment.uses` follows those of the claim. */
 #include "tools/adapters/gate/flows/flow.h"
 
 #include <stdio.h>

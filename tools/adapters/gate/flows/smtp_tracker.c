@@ -126,8 +126,8 @@ static bool has_verb(const char *text, const char *verb) {
 }
 
 /* Follow a command such as AUTH, STARTTLS or BDAT, whose effect on the receiver a new connection
- * would not have. No other command changes `asks_tls`, and no reply does, so it stays set after a
- * refused STARTTLS. It has an effect only if a later reply has the code 220. */
+ * would not have. After a refused STARTTLS, `asks_tls` stays set until the next such command. That
+ * has an effect only if a later reply has the code 220. */
 static void track_other_command(struct smtp_tracker *smtp, const struct line *line) {
     smtp->cannot_replay = true;
     smtp->asks_tls = begins_with(line->text, "STARTTLS");
