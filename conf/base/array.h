@@ -11,7 +11,7 @@
  * Append a zeroed element, and grow the array if necessary.
  *
  * @param array  address of the pointer to the elements, which can move
- * @param capacity   the capacity, in elements
+ * @param capacity  the number of elements that are allocated
  * @param size   of an element
  * @return the element; NULL: out of memory, and nothing has changed
  */

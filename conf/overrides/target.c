@@ -67,9 +67,9 @@ int conf_override_set_section(struct conf_override *override,
         return SLOTSHARE_EINVAL;
     }
 
-    const enum conf_option option = section->rate != NULL
-                                        ? name_find_rate_option(section->rate, /* local = */ false)
-                                        : override->option;
+    const enum conf_option option =
+        section->rate != NULL ? name_find_rate_option(section->rate, /* per_node = */ false)
+                              : override->option;
     if (option == CONF_OPTIONS) {
         *problem = "a rate is one of connections, messages or recipients";
         return SLOTSHARE_EINVAL;

@@ -15,7 +15,7 @@ void print_text(const char *text) {
     char line[TEXT_SIZE];
 
     /* Make a printable copy, with a width so large that only the buffer cuts it. */
-    (void)text_truncate_to_width(line, sizeof line, text, (int)sizeof line, /* more = */ NULL);
+    (void)text_truncate_to_width(line, sizeof line, text, (int)sizeof line, /* ellipsis = */ NULL);
     fputs(line, stdout);
 }
 
@@ -39,5 +39,6 @@ void print_wrapped(int indent, const char *format, ...) {
     /* Wrap only on a terminal. */
     const int columns = text_terminal_width(stdout);
     const int width = columns > 0 ? columns : INT_MAX;
-    text_wrap(stdout, text_make_printable(text), width, /* first = */ 0, /* rest = */ indent);
+    text_wrap(stdout, text_make_printable(text), width, /* first_indent = */ 0,
+              /* later_indent = */ indent);
 }

@@ -151,7 +151,7 @@ enum bridge_result cluster_fetch_from_bridge(const struct settings *settings, un
     if (succeeded && has_view(views, VIEW_NODES)) {
         json_t *question = json_pack("{s:s, s:s*}", "command", "nodes", "counter", counter);
         json_t *answer = query_bridge(settings, question, &result, error, size);
-        succeeded = snapshot_add_bridge_reply(snapshot, answer, /* debug = */ true);
+        succeeded = snapshot_add_bridge_reply(snapshot, answer, /* keeps_debug = */ true);
     }
 
     if (succeeded && has_view(views, VIEW_EVENTS)) {
