@@ -4,9 +4,9 @@
  *
  * A throttle is a temporary lower limit, which the coordinator divides among the nodes. When the
  * protocol resets the shares, each node returns to its part of the whole limit, and together
- * they could exceed the throttle. So before such a step, a node sets a ceiling: a bound below
- * its share that it enforces by itself (ceiling.h). The ceiling is stored with the throttle, and
- * ends with it.
+ * they could exceed the throttle. So before such a step, a node sets a ceiling at the share that
+ * it has, and enforces it by itself (ceiling.h). The ceiling is stored with the throttle, and ends
+ * with it.
  */
 #include "shm/control/ceiling.h"
 

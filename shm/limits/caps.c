@@ -336,11 +336,13 @@ static void apply_pending_rules_to_setup(const struct ruleset *pending,
  * 1. The active rule sets `until` and the hours (opens_at and utc_offset_min).
  * 2. The ceiling rule set sets `ceiling` and ceiling_limit. If it lowers the limit by an override
  *    or by closed hours, it replaces `until` or the hours.
- * 3. A throttle sets `lowered` and `reply`, replaces `until`, and can lower `ceiling`.
+ * 3. A throttle sets throttled_limit and `reply`, replaces `until`, and can lower `ceiling`.
  * 4. The pending rule replaces the hours, unless step 2 has closed them. If its limit is the lowest
  *    of all, it replaces `until`, and clears `reply` and ceiling_limit.
  *
- * So setup->now is what applies now, which differs from the active rule in two cases below. */
+ * setup->now is this node's part under the active rule, with two exceptions. It is only observed if
+ * the end of its override is pending, and it has a higher pending limit once the cluster uses that.
+ */
 int caps_get_setup_from_match(const struct segment *segment, const struct ruleset_match *match,
                               uint64_t rules_generation, struct counter_setup *setup) {
     struct division now;

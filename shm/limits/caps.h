@@ -57,9 +57,9 @@ struct counter_setup {
     bool is_per_node; /* a limit of this node alone */
     uint32_t line;    /* the line of the limit in the config file */
     uint64_t until;   /* end of the override that sets the limit (UTC, s); 0: no override */
-    bool lower_limit_is_pending; /* a lower limit, from an override or a file, is not committed yet
-                                  */
-    uint32_t ceiling_limit;      /* a lower limit that cannot be proposed yet, + 1; 0: none */
+    /* A lower limit, from an override or a file, is not committed yet. */
+    bool lower_limit_is_pending;
+    uint32_t ceiling_limit; /* a lower limit that cannot be proposed yet, + 1; 0: none */
     uint32_t opens_at; /* as in struct conf_limit, like utc_offset_min; also before the commit */
     int32_t utc_offset_min;
     enum slotshare_scope scope;

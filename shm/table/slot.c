@@ -132,8 +132,9 @@ static inline bool share_has_free_slot(const struct segment *segment, const stru
     uint64_t session_end =
         atomic_load_explicit(&segment->header->session_end, memory_order_acquire);
 
-    /* The reserve is safe to use, except on a host that has never had a session and so does not
-     * know what it has lent. The rest of the share needs a session. */
+    /* The part of the reserve that is not lent is safe to use, except on a host that has never had
+     * a session and so does not know what it has lent. The rest of the share needs a session.
+     * Without one, the whole reserve is back once all loans have ended. */
     if (LIKELY(count < cap_unlent_reserve(cap) &&
                (session_end != 0 || !cap_is_cluster_wide(cap)))) {
         *cover = COVER_RESERVE;
@@ -353,8 +354,8 @@ static void recover_release(const struct segment *segment, uint32_t victim, uint
     struct counter *counter = counter_of_slot(segment, record);
 
     if (slot_state(word) != SLOT_RELEASING || slot_owner(word) != victim) {
-        mark_operation_finished(victim_record,
-                                seq); /* the release had not begun, or was complete */
+        /* The release had not begun, or was complete. */
+        mark_operation_finished(victim_record, seq);
         return;
     }
 

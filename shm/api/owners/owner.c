@@ -8,9 +8,9 @@
  * The process shows that it is alive by a lock on its leader's byte of the lock file, or by its
  * pid if it cannot open that file (liveness.h).
  *
- * A thread attaches at its first call. Its record stays with the process when it ends, for the
- * next thread. A process that was wrongly taken for dead finds its records changed, and attaches
- * again.
+ * A thread attaches at its first call. When the thread ends, its record stays with the process, for
+ * the next thread. A process that was wrongly taken for dead finds its records changed, and
+ * attaches again.
  */
 #include "shm/api/owners/owner.h"
 

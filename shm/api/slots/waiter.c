@@ -4,9 +4,10 @@
  *
  * A waiter sleeps at one counter, waiter.position, and holds no slots. When that counter admits
  * it but another one refuses, it moves to that one. Callers that need only one of the counters
- * could starve it in this way. So after FUTILE_MOVES such moves, it begins a reservation: until
- * waiter.keeps_until, it keeps its slots of the earlier counters (kept_slots), or claims
- * capacity of the rate limit that it has left (keeps_rate, which is that position + 1).
+ * could starve it in this way. So it begins a reservation after FUTILE_MOVES such moves, or at once
+ * if it has priority or a claim. Until waiter.keeps_until, it can then keep its slots of the
+ * earlier counters (kept_slots), or claim capacity of the rate limit that it has left (keeps_rate,
+ * which is that position + 1).
  *
  * waiter_wait() is the loop of a thread. A queue (queue.c) calls the same steps from its own
  * loop.
