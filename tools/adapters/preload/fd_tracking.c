@@ -186,8 +186,8 @@ void connection_end(struct connection *connection) {
         return;
     }
 
-    /* If a child process shares the connection, a slot with a descriptor lasts until the child has
-     * closed its copy. A slot without a descriptor would be free at once, so it is not released. */
+    /* If the connection is shared since a fork(), a slot with a descriptor lasts until the other
+     * process has closed its copy. One without would be free at once, so it is not released. */
     if (connection_has_slot(connection) || connection->held.keep >= 0) {
         segment_release_slot(connection);
     }

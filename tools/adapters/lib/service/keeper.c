@@ -2,12 +2,11 @@
 /* Keep a service's slots counted after the service has ended, while its clients' connections are
  * still open. A slot lasts as long as any copy of the descriptor that it belongs to.
  *
- * One copy goes to the *keeper*, a child process of the service, which is the *holder* of the
- * slots. A socket pair, the *lifeline*, connects the two, so that each notices when the other has
- * ended.
+ * The service is the *holder* of the slots. One copy goes to its child process, the *keeper*. A
+ * socket pair, the *lifeline*, connects the two, so that each notices when the other has ended.
  *
- * Another copy goes to systemd's descriptor store (sd_notify(3)), which passes it to the next
- * instance of the service, in case both processes are killed. */
+ * In case both processes are killed, a service can give another copy to systemd's descriptor store
+ * (sd_notify(3)), which passes it to the next instance of the service. */
 #include "tools/adapters/lib/service/keeper.h"
 
 #include <errno.h>

@@ -527,7 +527,7 @@ static struct trail follow_own_hops(struct reader *in, const struct own_hops *ow
         const bool is_client = hop.kind == HOP_CLIENT || hop.kind == HOP_FILTER;
         const bool is_loopback = is_client && lists_address(LOOPBACK, hop.address);
 
-        /* A header in the form of amavis counts only below another own hop. */
+        /* For a loopback client in the form of amavis, any own hop before it will do. */
         const bool may_be_filter = hop.kind == HOP_FILTER ? trail.has_passed_hop : expects_filter;
 
         /* One header with the earlier queue ID clears this for good. */

@@ -9,7 +9,7 @@
  * Unless it reports a refusal, each function calls the real one, which is NEXT(name). The program
  * must see errno as that call has set it. The replacements of open(), write() and SSL_write() do
  * not save it, so their hooks must leave it alone after a failed call. In other programs than
- * smtp(8), the shim is not active. */
+ * smtp(8), the shim only makes sure that a watcher runs (start.c). */
 #undef _FORTIFY_SOURCE   /* it defines open() and read() inline */
 #undef _FILE_OFFSET_BITS /* it renames open(), but both names are replaced */
 #undef _TIME_BITS

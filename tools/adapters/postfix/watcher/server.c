@@ -58,11 +58,10 @@ struct client {
 };
 
 static LIST_HEAD(, client) clients;
-static int listener = -1; /* -1: this watcher retires */
-static int starter_pipe =
-    NO_STARTER;                /* closing it shows the starter that the next watcher is due */
-static pid_t master_group;     /* of Postfix's daemons; 0: unknown */
-static struct stat own_socket; /* the file of `listener`, when it was bound */
+static int listener = -1;             /* -1: this watcher retires */
+static int starter_pipe = NO_STARTER; /* it is closed when the next watcher is due */
+static pid_t master_group;            /* of Postfix's daemons; 0: unknown */
+static struct stat own_socket;        /* the file of `listener`, when it was bound */
 static volatile sig_atomic_t was_signalled;
 
 /* ---- clients ---- */

@@ -565,8 +565,8 @@ static bool handle_notification(struct job *job, struct connection *connection,
         return false;
 
     case VERB_ALIAS:
-        /* "alias 0" brings a copy of the TCP socket. Any other cookie names the socket to tlsproxy.
-         */
+        /* "alias 0" brings a copy of the TCP socket. Any other cookie names the socket to
+         * tlsproxy. */
         if (request->cookie == 0 && is_busy) {
             connection_keep_tcp_copy(connection, copy);
             return true;

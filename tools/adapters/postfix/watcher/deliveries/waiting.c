@@ -8,11 +8,12 @@
  *   waiting mail is deferred, and then all further mail for its limits, even if a slot is free:
  *   only an unbroken series of failures makes Postfix move a whole destination to its deferred
  *   queue. The slots then go to the watcher's retries.
- * - Where limits depend on senders, a deferral affects no other mail, and this rule replaces
- *   the second. Postfix serves its active queue in the order of arrival, so one sender's
- *   backlog must leave that queue before another sender's mail comes. Each deferral is a
- *   delivery, and the new mail would wait for all of them. In the deferred queue, senders take
- *   turns, and the priorities of `first` apply (queue/lanes.h).
+ * - Where limits or a pace depend on senders, a deferral affects no other mail, and this rule
+ *   replaces the second: see job_would_block_other_senders(). Postfix serves its active queue in
+ *   the order of arrival, so one sender's backlog must not stay there. It must leave before another
+ *   sender's mail comes, because each deferral is a delivery, and that mail would wait for all of
+ *   them. In the deferred queue, senders take turns, and the priorities of `first` apply
+ *   (queue/lanes.h).
  *
  * Mail that a deferral would bounce (queue/expiry.c) is usually exempt from these. It loses that
  * exemption after its last deadline, behind the backlog, and at a slow limit where it would stall
@@ -101,7 +102,7 @@ static bool has_too_many_waiters(const struct job *job) {
     }
 
     /* There is room until half of the processes wait, or nearly all are busy. From then on, only a
-     * sender's first message may wait, and from three quarters on, none. */
+     * sender's first message may wait. Once three quarters of the processes wait, none may. */
     const unsigned half = processes / 2;
     const unsigned three_quarters = processes - processes / 4;
     const unsigned nine_tenths = processes - processes / 10;

@@ -8,8 +8,8 @@
  *
  * A retry takes a while to reach smtp(8), so the retries on their way count as if they had used
  * their limits already. A *pace* is a limit that comes from a receiver's refusals. It can pause
- * a *stream*, the mail of one sender for one domain, and then lets one message through as a
- * *probe*. */
+ * a *stream*, the mail with the same binding, source address, sender and domain, and then lets one
+ * message through as a *probe*. */
 #include "base/macros.h"
 #include "tools/adapters/lib/service/booking.h"
 #include "tools/adapters/lib/service/events.h"

@@ -42,8 +42,8 @@ struct old_message {
 /* The old messages of the last complete listing, and those of the present one. */
 static struct table listed, being_listed;
 
-/* The messages of the present listing that a limit has held for three quarters of their lifetime.
- * The fields after `count` describe the one that expires first. */
+/* The messages of the present listing that wait for a limit, and have used up three quarters of
+ * their lifetime. The fields after `count` describe the one that expires first. */
 static struct endangered {
     unsigned count;
     int64_t expires_at, first_arrival;
@@ -147,7 +147,8 @@ bool expiry_is_last_attempt(const char *queue_id, int64_t born_at, bool is_origi
     }
 
     /* is_original means that the file was made while this Postfix ran, perhaps by a requeue. Any
-     * other file can be a copy that is younger than its lifetime, so the listing decides. */
+     * other file can be a copy, whose creation is later than the start of the message's lifetime.
+     * Then the arrival time from the listing applies. */
     const int64_t began_at = is_original ? born_at : known->arrival;
     return time(NULL) + MARGIN_S >= began_at + known->lifetime_s;
 }

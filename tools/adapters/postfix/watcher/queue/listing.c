@@ -175,8 +175,8 @@ static int64_t pause_for_backlog_ms(void) {
         return backlog_count() > 0 ? RARE_MS + by_size_ms : INT64_MAX;
     }
 
-    /* If limits depend on senders, Postfix suspends no destination,
-     * and a listing finds only a few premature retries. */
+    /* If limits depend on senders, Postfix suspends no destination, and a listing finds only a few
+     * premature retries. */
     if (segment_limits_depend_on_sender()) {
         return USUAL_MS + by_size_ms;
     }

@@ -8,7 +8,8 @@
  * same failures, as smtp(8) reports them to the queue manager, and pauses for the same time.
  *
  * A receiver that limits the connections in a minute looks the same. So a pause ends early, a
- * minute after the last session that the next hop has accepted. After another failure, it does not.
+ * minute after the last session that the next hop has accepted. If the next hop fails again after
+ * that minute, the pause lasts its whole time.
  *
  * Losing an entry costs only a few connections, so a full table drops its oldest one.
  */
