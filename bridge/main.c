@@ -168,7 +168,7 @@ static int apply_log_options(struct program *program) {
 /* Parse the command line, and answer --help and --version.
  * @return KEEP_RUNNING, or the exit status */
 static int parse_arguments(int argc, char **argv, struct program *program) {
-    const int status = command_parse(&command, argc, argv, program, /* first = */ NULL);
+    const int status = command_parse(&command, argc, argv, program, /* first_operand = */ NULL);
     if (status >= 0) { /* after --help, or an error */
         return exit_status_of_parser(status);
     }

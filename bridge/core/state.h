@@ -139,7 +139,8 @@ struct account_entry {
     int32_t outstanding;     /* the most slots that the member can hold */
     int32_t held;  /* the most slots that it can hold while it keeps its proposal and its session */
     int32_t share; /* newest share that was granted */
-    int32_t wants, in_use, priority_wants; /* demand and usage, from its last record */
+    /* Its demand, its usage and the demand of its priority callers, from its last record. */
+    int32_t wants, in_use, priority_wants;
     int32_t headroom; /* part of the share that it got without a want, and has not wanted since */
     int32_t cap;      /* what it can take, as it has reported */
     int32_t pending_cap; /* most that its pending file allows; NO_CAP: not known */

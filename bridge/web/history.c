@@ -314,8 +314,8 @@ static struct series *add_series(struct history *history,
 }
 
 static uint32_t increase_since_last_sample(uint64_t total, uint64_t previous) {
-    return (uint32_t)(total >= previous ? total - previous
-                                        : total); /* a new segment counts from 0 */
+    /* A lower total comes from a new segment, which counts from 0. */
+    return (uint32_t)(total >= previous ? total - previous : total);
 }
 
 /* Add one counter to the present sample. The steps depend on their order: first the series and its

@@ -5,8 +5,8 @@
  * An account has an upper bound on what each known member holds (`outstanding`), and one on what
  * all unknown members hold together (`unaccounted`). A member is *unknown* until it has joined
  * this coordinator. The coordinator grants only what the limit leaves after both bounds.
- * Accounts live in memory, and end with the leadership, so a new one begins with the whole limit
- * as unaccounted.
+ * Accounts live in memory, and end with the leadership. So a new coordinator treats the whole limit
+ * as taken until the members have joined.
  *
  * The *entry* of a member has four numbers of slots:
  *

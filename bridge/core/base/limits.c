@@ -8,7 +8,8 @@
  *
  * A configuration is *pending* from its proposal until all members have committed it. It
  * *changes* a counter if the members must give up their shares for it, as for a lower limit or
- * other members. A limit that only *rises* does not count as changed.
+ * other members. A higher limit only *rises*, and does not count as changed, if the members can
+ * keep their shares under it (shares_survive_limit_increase()).
  *
  * "Rule N" refers to docs/internals/protocol-rules.md.
  */

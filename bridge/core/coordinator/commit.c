@@ -6,8 +6,9 @@
  *
  * The commit then carries the accounts over. A connection limit that changes starts again from the
  * new base shares, so its account is dropped. Members keep their shares of a limit that only rises,
- * and of a rate limit, whose events still count. Those accounts stay, and count each member with
- * what the commit gives it. "Rule N" refers to docs/internals/protocol-rules.md.
+ * and of a rate limit, whose events still count; if a rate limit changes, they keep at most their
+ * new base shares (rule 43). Those accounts stay, and count each member with what the commit gives
+ * it. "Rule N" refers to docs/internals/protocol-rules.md.
  */
 #include "bridge/core/internal.h"
 
