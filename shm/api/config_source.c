@@ -253,7 +253,8 @@ static int find_config_for_new_segment(const struct segment *segment, const stru
                                        struct conf **out, const struct error_text *error) {
     char awaited[WAIT_REASON_BYTES];
 
-    if (state == OTHER_LAYOUT && incompatible_segment_read_config(old, /* changes = */ true, out)) {
+    if (state == OTHER_LAYOUT &&
+        incompatible_segment_read_config(old, /* with_changes = */ true, out)) {
         return SLOTSHARE_OK;
     }
 
@@ -267,7 +268,7 @@ static int find_config_for_new_segment(const struct segment *segment, const stru
         return result;
     }
 
-    if (state == STALE && incompatible_segment_read_config(old, /* changes = */ false, out)) {
+    if (state == STALE && incompatible_segment_read_config(old, /* with_changes = */ false, out)) {
         return SLOTSHARE_OK;
     }
 

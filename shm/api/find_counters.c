@@ -213,8 +213,8 @@ static int refuse_if_too_many_recipients(slotshare *handle,
     struct ruleset_matches matches;
     struct thread *self;
 
-    int result =
-        caps_resolve_connection(&handle->segment, connection, /* message = */ true, &matches, NULL);
+    int result = caps_resolve_connection(&handle->segment, connection, /* is_message = */ true,
+                                         &matches, NULL);
     if (result != SLOTSHARE_OK) {
         return result;
     }

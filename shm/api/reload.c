@@ -257,8 +257,8 @@ static bool lock_limits_for_change(slotshare *handle, int timeout_ms) {
     return false;
 }
 
-/* header.ceiling_version is incremented at each change, and is odd while a ceiling rule set
- * applies. relaxed: only the process that changes limits writes it */
+/* header.ceiling_version is odd while a ceiling rule set applies.
+ * relaxed: only the process that changes limits writes it */
 static bool segment_has_ceiling_rules(const struct segment *segment) {
     return atomic_load_explicit(&segment->header->ceiling_version, memory_order_relaxed) % 2 != 0;
 }

@@ -144,7 +144,7 @@ int blocking_receiver_forget(const struct segment *segment,
         }
     }
 
-    /* This is the result of slotshare_report_for(), to which acceptance is no complaint. */
+    /* slotshare_report_for() returns this, because accepted mail is no complaint. */
     return SLOTSHARE_REPLY_OTHER;
 }
 

@@ -270,8 +270,8 @@ static void record_reply_and_throttle(const struct segment *segment, const struc
         return;
     }
 
-    /* Begin from the throttle in force, but never above the configured limit. `last` is valid
-     * even if throttle_read() has returned false. */
+    /* Begin from the throttle in force, but never above the configured limit. `last.version` is
+     * valid even if throttle_read() has returned false. */
     if (!is_throttled) {
         throttle = (struct conf_override){.limit = match->limit, .last = throttle.last};
     }
@@ -537,7 +537,8 @@ static int report_reply(slotshare *handle, const struct slotshare_connection *co
         result = throttle_for_reply(segment, connection, is_too_fast, full_reply, &report);
     } else {
         /* Only check the connection's names, so that the errors are the same for all replies. */
-        result = caps_resolve_connection(segment, connection, /* message = */ false, &unused, NULL);
+        result =
+            caps_resolve_connection(segment, connection, /* is_message = */ false, &unused, NULL);
     }
     if (result != SLOTSHARE_OK) {
         return result;

@@ -117,7 +117,7 @@ static bool answers_content(const struct smtp_session *session) {
 }
 
 /* The program has sent a message without calling slotshare_smtp_data(), and perhaps without
- * slotshare_smtp_mail(). Count the message now, so that the next one waits for it. */
+ * slotshare_smtp_mail(). Count the message now, so that the limits can delay the next one. */
 static void count_skipped_steps(slotshare_smtp *smtp) {
     smtp->mail.recipients = MAX(smtp->mail.recipients, 1);
     if (smtp->session.stage == SMTP_READY) {

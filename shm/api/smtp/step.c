@@ -79,7 +79,8 @@ int smtp_step_misused(slotshare_smtp *smtp, const char *reason) {
 }
 
 /* Explain what has refused a step. An open connection may itself fill its limit on connections,
- * so a full explanation would blame that limit. For one, explain only the last refusal. */
+ * and a full explanation would blame that limit. So while the connection is open, explain only the
+ * last refusal. */
 static int explain_limits(const slotshare_smtp *smtp, struct slotshare_explanation *out) {
     if (smtp->session.stage != SMTP_CLOSED) {
         return slotshare_refused(smtp->session.handle, out);

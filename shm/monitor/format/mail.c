@@ -217,7 +217,7 @@ static void print_rows(FILE *out, const json_t *rows, bool tried_only) {
 static void print_sentence(FILE *out, char *text) {
     const int columns = text_terminal_width(out);
     text_wrap(out, text_make_printable(text), columns > 0 ? columns : UNWRAPPED_COLUMNS,
-              /* first = */ 0, /* rest = */ 2);
+              /* first_indent = */ 0, /* later_indent = */ 2);
 }
 
 static void print_failures(FILE *out, const json_t *row) {
@@ -280,8 +280,9 @@ static void print_uncounted_hosts(FILE *out, const json_t *hosts) {
     (void)fclose(sentence);
 
     const int columns = text_terminal_width(out);
-    text_wrap(out, text_make_printable(text), columns > 0 ? columns : LINE_COLUMNS, /* first = */ 0,
-              /* rest = */ 0);
+    text_wrap(out, text_make_printable(text), columns > 0 ? columns : LINE_COLUMNS,
+              /* first_indent = */ 0,
+              /* later_indent = */ 0);
 }
 
 bool mail_table_has_reported_rows(const json_t *table) {

@@ -82,7 +82,7 @@ static void print_word_wrapped(FILE *out, const char *label, const struct proble
     problem_format(&copy, line);
     (void)snprintf(text, sizeof text, "%s: %s%s", label, line,
                    problem->command[0] != '\0' ? ":" : "");
-    text_wrap(out, text, columns, /* first = */ 0, /* rest = */ INDENT);
+    text_wrap(out, text, columns, /* first_indent = */ 0, /* later_indent = */ INDENT);
 
     if (problem->command[0] != '\0') {
         memcpy(copy.command, problem->command, sizeof copy.command);

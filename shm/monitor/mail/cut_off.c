@@ -5,7 +5,8 @@
  * *silence*: the time since the last reply of any receiver. Three kinds count:
  *
  * - a *lost* domain, which has replied before;
- * - an *unknown* domain, which never has, if its message was queued during the silence;
+ * - an *unknown* domain, which never has, if its message was queued during the silence and is too
+ *   young to be a retry;
  * - an attempt at the relay, the next hop for all mail.
  *
  * Any reply ends the silence and resets the counts. Times are in seconds on the caller's clock.

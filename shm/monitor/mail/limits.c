@@ -6,8 +6,9 @@
  * A view also has two keys, with which a holder groups connections that have the same limits. Each
  * key is a sum of the hashes of counters' names, so the order of the limits does not matter.
  *
- * A limit is *closed* if no released slot would open it. A rate limit is *exhausted* if it admits
- * again only after the caller's timeout. Waiting is *futile* in both cases.
+ * A limit is *closed* if it refuses because it is 0, or because this host is drained. A rate limit
+ * is *exhausted* if it admits again only after the caller's timeout. Waiting is *futile* in both
+ * cases.
  */
 #include "shm/monitor/mail/limits.h"
 

@@ -26,10 +26,8 @@ int64_t mail_outcomes_attempts(const int64_t counts[MAIL_OUTCOMES]) {
 bool mail_reply_refuses_mailbox(const char *reply) {
     /* "????" is the reply code and its separator, which precede the enhanced status code. */
     static const char *const patterns[] = {
-        "????[45].2.[1-4] *", /* a mailbox is disabled or full, a message too long, or a list broken
-                               */
-        "????[45].1.[1236] *", /* a bad mailbox, system or syntax of the destination, or it has
-                                  moved */
+        "????[45].2.[1-4] *",  /* mailbox disabled or full, message too long, or broken list */
+        "????[45].1.[1236] *", /* the address is unknown or malformed, or has moved */
         "????5.1.10 *",        /* the domain has a null MX (RFC 7505) */
         "????[45].3.4 *",      /* the message is too big for the system */
         "????5.4.1 *recipient address rejected*",

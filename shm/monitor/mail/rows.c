@@ -20,8 +20,8 @@
  * - the *holding* bound, for which its mail waits. That is the sender's tightest bound if it is
  *   full, and otherwise the receiver's.
  *
- * The rows of these two get a better rank (enum mail_rank). The other rows count the mail as
- * `repeated`, and are *minor*.
+ * The rows of these two get a better rank (enum mail_rank), and so does MAIL_ROW_OF_SENDERS. The
+ * other rows count the mail as `repeated`. A row that only repeats the mail of others is *minor*.
  */
 #include "shm/monitor/mail/rows.h"
 
@@ -305,8 +305,7 @@ static int64_t looseness(const struct bound *bound) {
     return state * INT32_MAX + limit; /* the limit only breaks ties within a state */
 }
 
-/* Return the tightest of the sender's limits, or of the receiver's; NULL: there
- * is none. */
+/* Return the tightest of the sender's limits, or of the receiver's; NULL: there is none. */
 static const struct bound *find_tightest(const struct limits_view *limits, bool by_sender) {
     const struct bound *tightest = NULL;
     for (unsigned i = 0; i < limits->count; i++) {
