@@ -255,7 +255,7 @@ int daemon_start_serving_segment(struct daemon *daemon, char *error, size_t erro
     if (copy_pending_config_to_segment(daemon, error, error_size) != 0) {
         return -1;
     }
-    if (checkpoint_load(daemon, /* found = */ false, error, error_size) != 0) {
+    if (checkpoint_load(daemon, /* nothing_was_sent = */ false, error, error_size) != 0) {
         return -1;
     }
     if (start_core(daemon, error, error_size) != 0) {

@@ -4,7 +4,7 @@
  * some of them, or finishes them later. */
 #include "bridge/daemon/internal.h"
 
-/** @return 0; NET_LATER: processes still use a removed segment; -1: error says why. */
+/** @return 0; NET_LATER: processes still use a removed segment; -1. Unless 0, error says why. */
 int daemon_open_segment(struct daemon *daemon, char *error, size_t error_size);
 /** Start to serve the open segment. */
 int daemon_start_serving_segment(struct daemon *daemon, char *error, size_t error_size);

@@ -22,7 +22,7 @@
 #include "conf/time/hours.h"
 
 enum {
-    CLOCK_OFFSET_UNKNOWN = 0, /* changes.clock_offset while the members do not agree on the time */
+    CLOCK_OFFSET_UNKNOWN = 0, /* changes.clock_offset until the members first agree on the time */
     MINUTE_ALL_CLOSED = 0,    /* the unknown time, at which no limit with hours is open */
     CHANGES_VERSION_NONE = 0, /* conf_changes.version if nothing was ever changed */
     CHANGES_VERSION_FIRST = 1,

@@ -7,8 +7,8 @@
  * STATE_NOTES has facts that stay true for as long as the same configuration is committed:
  *
  *     served MASK                     the members that have ever held shares
- *     vacant CHANGED UNCOUNTED BOUND  for each quarantined part of a quota, which a former member
- *                                     has left (struct core_quarantine_age)
+ *     vacant CHANGED UNCOUNTED BOUND  for each quarantined part of a quota, of a node that has
+ *                                     come or gone (struct core_quarantine_age)
  *
  * STATE_OFFLINE has the *offline note*: an upper bound on what the members that are down have sent
  * (bridge/core/quota/offline.c). This member confirms the note by storing it, and must withdraw it

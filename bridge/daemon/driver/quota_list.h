@@ -12,8 +12,7 @@
  * The state of one pass over the counters. It does not hold the quotas themselves.
  *
  * A member has two base shares of a quota: the *present* one, and the *final* one that it gets when
- * the quarantines of former members' parts have ended. A join refers to the first, and a report to
- * the second.
+ * all quarantines have ended. A join refers to the first, and a report to the second.
  */
 struct quota_list {
     /** The number of quotas so far, listed or not, whose usage is within or above the final share.

@@ -28,8 +28,8 @@ static void log_pace_ended(struct daemon *daemon, struct known_pace *known) {
 }
 
 /* Log a pace that delays mail, if it has changed or is paused. The lines of one pace are at least
- * LOG_MS apart, except for the first of a pause. The first line also adds an entry to the audit
- * log.
+ * LOG_MS apart, except for the first of a pause. On the host that was refused, the first line of
+ * an enforced pace also adds an entry to the audit log.
  * @param is_observed  its limit has `enforce = no` */
 static void log_pace(struct daemon *daemon, struct known_pace *known,
                      const struct pace_entry *entry, bool is_observed) {

@@ -2,13 +2,13 @@
 /*
  * Find the runtime changes that time brings, for change_gossip.c to propose and send:
  * - An override expires.
- * - A quarantine ends, so the part of the rate limits that a former member had can be used again.
+ * - A quarantine ends, so the part of a node that has come or gone can be used again.
  * - A new day begins, on which a limit with `warm_up` is higher.
  * - The `hours` of a limit open or close.
  *
  * All members must compute the same limits, so the day and the minute are themselves fields of the
  * runtime changes. They follow the wall clock that most members have: `changes->clock_offset`,
- * which is 0 while that is unknown.
+ * which is 0 until that is known.
  */
 #include "bridge/daemon/overrides/timed_changes.h"
 

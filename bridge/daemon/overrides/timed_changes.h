@@ -14,7 +14,7 @@ bool daemon_end_quarantines(struct daemon *daemon);
 bool daemon_end_expired_overrides(struct daemon *daemon);
 
 /** Return the new day that all members shall use for warm_up, if this node is the coordinator. A
- * higher limit is then agreed like any other. Each day is returned only once.
+ * higher limit is then agreed like any other. Between two commits, each day is returned only once.
  * @return 0: there is none */
 uint32_t daemon_next_warm_up_day(struct daemon *daemon);
 

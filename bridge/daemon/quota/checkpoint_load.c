@@ -542,7 +542,7 @@ void checkpoint_age_by_downtime(struct daemon *daemon) {
         }
         checkpoint->aging_cursor =
             control_visit_quota_batch(daemon->control, checkpoint->aging_cursor, AGING_BATCH,
-                                      /* changed = */ false, age_usage_by_downtime, daemon);
+                                      /* only_changed = */ false, age_usage_by_downtime, daemon);
         if (checkpoint->aging_cursor != NO_MORE_QUOTAS) {
             return;
         }

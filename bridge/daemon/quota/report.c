@@ -84,8 +84,8 @@ static void continue_pass(struct daemon *daemon, uint32_t batch_size) {
     }
 
     report->next =
-        control_visit_quota_batch(daemon->control, report->next, batch_size, /* changed = */ false,
-                                  report_if_above_base_share, daemon);
+        control_visit_quota_batch(daemon->control, report->next, batch_size,
+                                  /* only_changed = */ false, report_if_above_base_share, daemon);
     report->reads = report->next != NO_MORE_QUOTAS;
     daemon_perform_actions(daemon);
     if (!report->reads) {

@@ -236,7 +236,7 @@ static int drop_assumed_usage_of_counter(const struct control_rate *rate, void *
 
     if (control_read_assumed_usage(daemon->control, name, &counter) && counter.assumed.count > 0) {
         (void)control_rate_correct_usage(daemon->control, name, counter.assumed.count,
-                                         /* least = */ 0, &index);
+                                         /* minimum = */ 0, &index);
     }
     return 0;
 }
@@ -331,7 +331,8 @@ static void advance_cluster_statement(struct daemon *daemon) {
     uint32_t key;
 
     /* Looking the key up keeps it from being freed as unused. */
-    (void)counter_ids_find(daemon->keys, daemon->now, stated->counter, /* limit = */ -1, &key);
+    (void)counter_ids_find(daemon->keys, daemon->now, stated->counter, /* stated_limit = */ -1,
+                           &key);
     if (!daemon->checkpoint.dirty) {
         statement_on_count_stored(statement, daemon->core);
     }

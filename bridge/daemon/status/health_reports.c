@@ -167,7 +167,8 @@ static json_t *build_own_health_report(const struct daemon *daemon) {
         if (each->contact == CONTACT_SELF) {
             /* clang-format off */
             return json_pack("{s:o, s:o, s:b, s:i, s:i, s:b}",
-                             "trouble", problems_to_json_array(&status->local, /* lines = */ false),
+                             "trouble", problems_to_json_array(&status->local,
+                                                               /* with_text = */ false),
                              "unheard", silent_members_json(daemon),
                              "session", each->session,
                              "connections", each->usage.in_use,

@@ -61,7 +61,7 @@ static void write_status_file(struct daemon *daemon, json_t *mail) {
     /* clang-format off */
     json_t *file = json_pack("{s:o, s:o*, s:O*}",
                              "trouble", problems_to_json_array(&status->problems,
-                                                               /* lines = */ false),
+                                                               /* with_text = */ false),
                              "cluster", nodes,
                              "mail", mail);
     /* clang-format on */
