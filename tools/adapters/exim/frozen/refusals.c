@@ -326,7 +326,7 @@ bool must_wait_for_earlier_refusal(const char *host, const char *recipient, bool
     }
 
     /* Another host with the same MX priority may take the mail. A further address of the host that
-     * was just refused may not: if that failed, Exim would take the host for down. */
+     * was just refused may not: if that deferred the mail, it would go to the backup. */
     return !is_equal || strcasecmp(child.refused, host) == 0;
 }
 

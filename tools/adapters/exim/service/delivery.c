@@ -177,8 +177,8 @@ bool result_defers_mail(const struct request *request, int result) {
     return slotshare_must_hold(result) || request->needs_limits;
 }
 
-/* Answer "no", and name the limit that refuses. No limit may refuse by now, or other mail may have
- * reserved the capacity. In that case, name the last limit. */
+/* Answer "no", and name the limit that refuses. If none does, because capacity has become free
+ * meanwhile or is only reserved for other mail, name the last limit. */
 static void answer_with_blocking_limit(struct service *service, struct client *client) {
     struct slotshare_explanation why;
     struct limits_view limits;

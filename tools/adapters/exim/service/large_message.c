@@ -16,8 +16,8 @@
 
 enum {
     CLAIMS = 1024,
-    /* Time for the queue runs that renew a claim. Otherwise it lapses: the message may be deleted.
-     */
+    /* Time for a queue run to renew a claim. A claim lapses unless its message is refused again,
+     * because that message may have been deleted. */
     QUEUE_RUNS_MS = 2 * 60 * 1000,
     UNROUTED_MS = 15 * 60 * 1000, /* mail for a full limit is not routed for up to so long */
     AGE_ERROR_MS = 2000 /* only a message that is older by more than this takes over a claim */

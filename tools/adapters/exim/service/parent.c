@@ -170,7 +170,8 @@ static bool is_known_oversized(const struct oversized *oversized, const struct r
     return oversized->recipients == request->recipients && oversized->until >= service_clock();
 }
 
-/* The hook for a batch that gets no reservation. It stays in the queue, with one exception. */
+/* The hook for a batch that gets no reservation. It stays in the queue, unless it only seems too
+ * large, or the result lets mail leave without limits (result_defers_mail()). */
 static void on_slot_reservation_failed(struct service *service, struct client *client, int result) {
     const struct request *request = &client->request;
     struct parent *parent = find_parent_delivery_process(service, request);
@@ -326,8 +327,8 @@ static bool process_may_predate_service(const struct service *service, const str
 /* Set the recipients of a batch, and how long it waits for its slot. Each of these rules for the
  * wait overrides the earlier ones:
  *
- * 1. New mail has come with the long wait of burst=. A wait blocks the later domains of the
- * message, so all but the last get only that of wait=.
+ * 1. A wait blocks the later domains of the message. So only the last one keeps the long wait
+ *    that new mail has from burst=, and the others get that of wait=.
  * 2. It does not wait if the settings forbid that, or after a wait that was in vain.
  * 3. If it waits at all, and only for a pace, it waits for at least PACED_MS. */
 static void prepare_reservation(struct service *service, struct request *request,

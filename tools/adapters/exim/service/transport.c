@@ -11,8 +11,9 @@
  *     further       count a further message to the same batch
  *     tcp:close     end the *lease*, which is the service's record of the slot
  *
- * To Exim, a refusal here is a failure of the host. So once a transport has been refused a host, it
- * is refused all further ones, which keeps the mail off a backup.
+ * To Exim, a refusal at tcp:connect or at the greeting is a failure of the host. So once a
+ * transport has been refused a host, it is refused all further ones, which keeps the mail off a
+ * backup.
  *
  * After a failure, Exim writes a *retry record*, which makes other mail skip the address. Our
  * answer to "host" can *hide* that record, by giving it a key that other mail does not look up. The

@@ -230,7 +230,7 @@ void backlog_note_sent(struct service *service, const struct request *request) {
 }
 
 int64_t backlog_stuck_s(const struct service *service) {
-    enum { QUEUE_RUN_MS = 45000 }; /* added to the time that mail_stuck_s() itself allows */
+    enum { QUEUE_RUN_MS = 45000 }; /* with the time that mail_stuck_s() allows, 90 s */
     const int64_t now = service_clock();
 
     int64_t held_at = service->started_at;

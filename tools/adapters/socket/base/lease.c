@@ -19,10 +19,9 @@
 #include "shm/system/syscalls.h"
 
 enum {
-    SWEEP_MS = 1000, /* between two sweeps of all lists */
-    PAUSE_DIVISOR =
-        16,       /* the next check of a connection comes after this part of the wait so far */
-    POLL_MS = 100 /* longest interval of checks for the connection of a tied lease */
+    SWEEP_MS = 1000,    /* between two sweeps of all lists */
+    PAUSE_DIVISOR = 16, /* a connection is checked again after 1/16 of the wait so far */
+    POLL_MS = 100       /* longest interval of checks for the connection of a tied lease */
 };
 
 /* ---- processes ---- */

@@ -4,7 +4,7 @@
  * which TCP connection belongs to a lease. So this file reads all outgoing connections of the host
  * from the kernel (sock_diag) into a table. When a lease is released, the connections that can be
  * its own become its candidates. Later readings rule them out, and the slot is free when none is
- * left. Whatever is not known counts as open.
+ * left, or after 2 s at the latest (lease.h). Whatever is not known counts as open.
  *
  * The last section does the same for all leases at once, for the keeper of a service that has
  * ended.

@@ -73,7 +73,7 @@ bool candidates_any_still_open(struct candidates *candidates, struct outgoing_ta
  * Find the connections that can be those of any lease, after the service has ended: those of its
  * clients' users that lead to a port for mail, or are not older than all leases.
  * @param users  a set of user_bit()
- * @param since               when the oldest lease began, in ms
+ * @param since  when the oldest lease began, in ms
  */
 void open_connections_snapshot(struct candidates *out, struct outgoing_table *table, int64_t now,
                                uint64_t users, int64_t since);

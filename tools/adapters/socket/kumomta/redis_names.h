@@ -21,7 +21,7 @@ struct name_entry {
     double refilled_at; /**< when its whole burst is available again */
 
     /* Any name */
-    int64_t quiet_until; /**< earliest time to log about it again; for a note, when it expires */
+    int64_t quiet_until; /**< earliest time to log about it again; some notes expire then */
 
     /* The name of a lease with slots */
     int64_t refused_at;     /**< since when its messages are refused; 0: they are not */

@@ -1,12 +1,13 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * Answer the requests that KumoMTA sends to what it takes for a Redis server. A request is an array
- * of words, and the table `requests` at the end maps the first word to a function. There are three
+ * of words, and the table `requests` at the end maps the first word to a function. There are four
  * groups, which docs/internals/kumomta-requests.md lists:
  *
  * - Leases. KumoMTA acquires one before it connects, extends it before each message, and releases
  *   it at the end. It chooses the lease's name and id. A lease with a name of slotshare holds
  *   slots.
+ * - CL.THROTTLE, for rate limits (redis_throttle.c).
  * - Requests that only our Lua module (slotshare.lua) sends.
  * - Commands with which any Redis client sets up its connection.
  *

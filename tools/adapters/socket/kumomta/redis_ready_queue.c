@@ -9,7 +9,7 @@
  * - The connections of a queue take slots for its own domain, and for its "counted" domains: all
  *   others with a limit whose mail the queue can still contain.
  * - A domain's mail has left a queue once its `entered_by` is not after the queue's
- * `drained_up_to`.
+ *   `drained_up_to`.
  * - Slots record the queue's `version`. They are stale when that has changed.
  *
  * A flush takes a queue from FLOWING, directly or by way of FLUSH_DUE, to FLUSHING, and back when
@@ -630,7 +630,7 @@ struct ready_queue *ready_queue_find_and_update(struct service *service, pid_t p
         queue->checked_at = now;
         prune_domains(handle, queue);
         plan_flush_if_closed_domain_blocks(handle, queue);
-        count_newly_limited_domains(service, queue, name); /* if the two calls above ask for it */
+        count_newly_limited_domains(service, queue, name); /* both can have asked for a new pass */
         warn_if_domain_blocks_others(site_entry, queue);
     }
     return queue;

@@ -1,9 +1,10 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * Slow start for a ready queue of KumoMTA whose receiver has refused a connection. Each refusal
- * lowers the queue's bound on connections by one, and to no more than its open leases, which
- * are thus the first bound. The bound then grows by 2^t - 1 in t seconds, and ends SLOW_MS after
- * the last refusal. The state is a note in the table of names.
+ * lowers the queue's bound on connections by one. The next request for a lease also cuts it to the
+ * number of open leases, so that is where the first bound comes from. The bound then grows by
+ * 2^t - 1 in t seconds, and ends SLOW_MS after the last refusal. The state is a note in the table
+ * of names.
  */
 #include "tools/adapters/socket/kumomta/redis_slow_start.h"
 
