@@ -10,6 +10,7 @@
 
 #include "shm/api/handle.h"
 #include "shm/api/slots/demand.h"
+#include "shm/table/capacity.h"
 #include "shm/table/rate_window.h"
 
 static uint64_t clock_offset;                    /* ms */
@@ -343,6 +344,24 @@ PLACE_TEST(starts_of_another_node_are_merged, NULL) {
     assert_int_equal(stat_of(handle, "host:late,starts").in_use, 6);
     clock_offset += 150000;
     assert_int_equal(stat_of(handle, "host:late,starts").in_use, 2);
+}
+
+/* An evicted quota has no allowance. That must not look like a full limit, or a caller that has
+ * found the counter before would never look for it again. */
+PLACE_TEST(an_evicted_quota_is_stale_and_not_full, NULL) {
+    const struct slotshare_connection to = {.host = "h"};
+    struct control *control = NULL;
+    slotshare_counters counters;
+    slotshare_slot slot;
+    clock_offset = 0;
+    slotshare *handle =
+        open_member(place, NODE_SMALL CLUSTER_OF_TWO "[host \"h\"]\n" STARTS "40/600\n", &control);
+    session_until(control, control_now() + LONGEST_MS);
+    assert_int_equal(slotshare_counters_find(handle, &to, &counters), SLOTSHARE_OK);
+
+    const uint32_t visits = 2 * counter_count(&handle->segment);
+    assert_int_equal(capacity_evict_idle_counters(handle, handle->leader, visits), counters.count);
+    assert_int_equal(slotshare_counters_acquire(handle, &counters, &slot, 0), SLOTSHARE_ESTALE);
 }
 
 /* On a single host, workers wait for the bridge only while what it has stored can count. */
