@@ -1,7 +1,7 @@
 #!/usr/bin/env -S sh -c 'exec "${0%/*}/../../kit/python" "$0" "$@"'
 # SPDX-License-Identifier: MIT
 # Labels: quick unsanitized
-"""The README and its picture repeat figures of docs/performance.md, and must agree with its tables."""
+"""The README and day.svg repeat figures of docs/performance.md, and must agree with its tables."""
 import re
 import unittest
 
@@ -9,6 +9,7 @@ from kit.paths import SOURCE
 
 README = " ".join((SOURCE / "README.md").read_text(encoding="utf-8").split())
 QUICK, ALONE, TUNED = "slotshare, the quick start", "Postfix alone", "Postfix, tuned with a delay of 1 s"
+NUMBERS = ["zero", "one", "two", "three", "four", "five", "six", "seven", "eight", "nine"]
 
 
 def column(section, title):
@@ -20,19 +21,13 @@ def column(section, title):
 
 class Figures(unittest.TestCase):
     def test_the_headline_is_that_of_the_day(self):
-        deferred, seconds = column("What you gain", "deferred by receivers, %"), column("What you gain", "90%, s")
-        self.assertIn(f"deferred {deferred[QUICK]:.0f}% of the mail", README)
-        self.assertIn(f" {deferred[ALONE]:.0f}% with Postfix alone", README)
-        self.assertIn(f"had {deferred[TUNED]:.0f}% deferred", README)
-        self.assertIn(f"needed {seconds[TUNED] / 60:.0f} minutes instead of {seconds[QUICK] / 60:.0f} to deliver 90%", README)
+        deferred = column("What you gain", "deferred by receivers, %")
+        self.assertIn(f"deferred {100 * (1 - deferred[QUICK] / deferred[ALONE]):.0f}% less mail", README)
 
-    def test_the_headline_has_the_time_for_95_percent(self):
-        seconds = column("What you gain", "95%, s")
-        for variant in QUICK, TUNED:
-            self.assertIn(f"For 95%, both took {seconds[variant] / 60:.0f} minutes", README)
-
-    def test_the_cpu_time_is_that_of_the_day(self):
-        self.assertIn(f" {column('What you gain', 'bridge and watcher, % of a core')[QUICK]:.1f}% of a core", README)
+    def test_the_cpu_time_is_that_of_the_campaign_and_the_day(self):
+        campaign, day = column("Sizing a host", "CPU for each, ms"), column("What you gain", "CPU for a message, ms")
+        least, most = campaign["3,000"] / campaign["3,000, Postfix alone"], day[QUICK] / day[TUNED]
+        self.assertIn(f"{NUMBERS[round(least)]} to {NUMBERS[round(most)]} times the CPU time", README)
 
     def test_the_use_of_a_limit_is_that_of_the_mail_servers(self):
         used = column("Mail servers", "of what the receiver can take").values()
