@@ -3,7 +3,7 @@
 
 It looks at each second between a message's submission and the first attempt for its last recipient, at the MX host that would
 take it. The message is late after LATE_S seconds in a row without a reason to wait. The only excuses are a receiver's refusal and
-the costs in docs/guarantees.md."""
+the costs in docs/guarantees.md, and the "Smaller and rarer costs" of docs/reference/cluster.md."""
 
 import collections
 import math
@@ -31,7 +31,7 @@ Finding = collections.namedtuple("Finding", "at verdict text")
 
 
 def crash_cost(allowed):
-    """Guarantees: "about 2% of each quota counts as sent"."""
+    """Guarantees: after a crash, "you lose about 2% of each quota"."""
     return allowed // 50 + 1
 
 
@@ -112,28 +112,28 @@ class Judge:
         return self.records.hosts + len(self.events(["join"], at, math.inf))
 
     def largest_waiting(self, limit, mail, crash):
-        """Guarantees: a crash can cost "one larger waiting message for which that quota had room"."""
+        """The reference: a crash can cost a quota "as much as the largest waiting message that fitted into it"."""
         room = self.allowed(limit, crash.began) - self.used(limit, mail, crash.began)
         sizes = [weight(limit, other.recipients) for other in self.records.submissions if other.host == crash.about
                  and counter(limit, other) == counter(limit, mail) and other.at < crash.began < self.first_attempt(other)]
         return max((size for size in sizes if size <= room), default=0)
 
     def lost_refunds(self, limit, mail, crash, at):
-        """Guarantees: after a crash, "its deferred mail counts once more for its sender". Until it arrives, used() has it."""
+        """The reference: after a crash, "deferred mail counts once more for its sender". Until it arrives, used() has it."""
         return weight(limit, {recipient: attempt.receiver for attempt, _ in self.counted.get((limit, mail.sender), ())
                               if attempt.refusal and attempt.host == crash.about and attempt.at < crash.began
                               for recipient in attempt.recipients
                               if not self.has_arrived(recipient, crash.began) and self.has_arrived(recipient, at)})
 
     def largest_interrupted(self, limit, mail, upgrade):
-        """Guarantees: when slotshare restarts, "a message that Exim is just beginning to deliver can count twice"."""
+        """The reference: when slotshare restarts, "a message that Exim is just beginning to deliver can count twice"."""
         sizes = [weight(limit, other.recipients) for other in self.records.submissions if other.host == upgrade.about
                  and counter(limit, other) == counter(limit, mail)
                  and upgrade.began <= other.at <= upgrade.ended < self.first_attempt(other)]
         return max(sizes, default=0) if self.is_exim else 0
 
     def unaged(self, limit, mail, at):
-        """Guarantees: after a boot, what the host has sent "stays in a quota for up to ten minutes longer"."""
+        """The reference: after a boot, what the host has sent "stays in a quota for up to ten minutes longer"."""
         downs = sorted(event for event in self.records.events if event.kind in DOWN and event.ended <= at)
 
         def counts_until(attempt):
@@ -147,7 +147,7 @@ class Judge:
                    if not attempt.refusal and attempt.at + limit.window <= at < counts_until(attempt))
 
     def is_changing_hands(self, limit, at):
-        """Guarantees: after a join, a drain or a resume, the host's "part of a rate limit of up to a minute stays unused"."""
+        """The reference: after a join, a drain or a resume, the host's "part of a rate limit of up to a minute stays unused"."""
         changes = [event.ended for event in self.records.events if event.kind in ("join", "drain")]
         changes += [event.began for event in self.records.events if event.kind == "drain"]
         return limit.window <= LONGEST_RATE_S and any(change <= at < change + limit.window for change in changes)
@@ -169,7 +169,7 @@ class Judge:
         return cost
 
     def is_alone_after_crash(self, host, at):
-        """Guarantees: "one of two hosts crashes while a quota is full, and is later left alone"."""
+        """The reference: "one of two hosts crashes while a quota is full, and is later left alone"."""
         if self.hosts(at) != 2 or not self.events(DOWN, at):
             return False
         return any(self.used(limit, attempts[0][0], crash.ended) + crash_cost(limit.allowed) > self.allowed(limit, crash.ended)
@@ -177,12 +177,12 @@ class Judge:
                    for crash in self.events(["power cut"], at, limit.window) if crash.about == host)
 
     def is_alone_too_soon(self, host, at):
-        """Guarantees: "another host goes down within a minute of a join or resume". Only two hosts have this excuse."""
+        """The reference: "another host goes down within a minute of a join or resume". Only two hosts have this excuse."""
         return self.hosts(at) == 2 and any(start.about == host for down in self.events(DOWN, at, LONGEST_RATE_S)
                                            for start in self.events(["join", "drain"], down.began, LONGEST_RATE_S))
 
     def is_behind_older_backlog(self, mail, at):
-        """Guarantees: after a boot or a restart, "each of Exim's queue runs sends the earlier backlog one message at a time"."""
+        """The reference: after a boot or a restart, "each of Exim's queue runs sends the earlier backlog one message at a time"."""
         return self.is_exim and any(other.host == mail.host == restart.about and max(mail.at, other.at) < restart.ended
                                     for other in self.tried_in.get(at, ()) for restart in self.events((*DOWN, "upgrade"), at, math.inf))
 
