@@ -133,6 +133,7 @@ class Docs(unittest.TestCase):
                            stdout=subprocess.DEVNULL)
             pages = glob.glob(os.path.join(folder, "**", "*.md"), recursive=True)
             self.assertGreater(len(pages), 15)
+            self.assertEqual([page for page in pages if re.search("/(internals|tests)/", os.path.relpath(page, folder))], [])
             for page in pages:
                 with open(page, encoding="utf-8") as text:
                     links = re.findall(r"\]\(([^)#:]+)(?:#[^)]*)?\)", text.read())
