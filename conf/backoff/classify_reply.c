@@ -140,7 +140,7 @@ int reply_add_rule(struct conf *conf, enum reply_meaning meaning, const char *te
 struct reply {
     char raw[REPLY_READ + 1]; /* the text with its codes and line breaks */
     /* The words of all lines, without their codes, with one space before each. */
-    char words[REPLY_READ + 1];
+    char words[1 + REPLY_READ + 1];
     size_t raw_length, words_length;
     char code[CODE_LENGTH + 1];
     char status[STATUS_MAX + 1]; /* the enhanced status code; "": none */
