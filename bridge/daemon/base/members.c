@@ -38,10 +38,12 @@ const char *daemon_version_mismatch_hint(const struct daemon *daemon, const stru
         return "";
     }
     if (member->release < daemon->release) {
-        return "has another file, or runs an earlier version that may not know this change: "
+        return "has a different configuration, or runs an earlier version that may not know this "
+               "change: "
                "upgrade it";
     }
-    return "has another file, or runs a later version whose change this host may not know: "
+    return "has a different configuration, or runs a later version whose change this host may not "
+           "know: "
            "upgrade this host";
 }
 

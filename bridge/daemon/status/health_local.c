@@ -106,7 +106,7 @@ static void add_config_mismatch_problem(const struct daemon *daemon, struct memb
         cost, sizeof cost, "%s%s%sno limit can rise, and no override can end, on any host",
         is_difference_known ? "there: " : "", difference, is_difference_known ? "; " : "");
     problem_add(out, &facts, "%s %s", member->name,
-                *version_hint != '\0' ? version_hint : "has another file");
+                *version_hint != '\0' ? version_hint : "has a different configuration");
 }
 
 /* Track since when each member has had another configuration, and add a problem for those that
@@ -166,7 +166,7 @@ static void add_no_limits_problem(struct daemon *daemon, struct problem_list *ou
         facts.advice = keep_their_file;
         facts.command = "slotshare reload";
     }
-    problem_add(out, &facts, "mail is held back, because this new node has no limits yet");
+    problem_add(out, &facts, "mail waits, because this new host has no limits yet");
 }
 
 /* Add a problem if this node has no limits yet, or a change has been pending for two sessions. */
@@ -365,7 +365,7 @@ void health_check_local(struct daemon *daemon, struct problem_list *out) {
         .kind = "file-refused",
         .level = PROBLEM_WARNING,
         .cost = daemon->last_good.refused,
-        .advice = "the last good one applies; when it is right",
+        .advice = "the last good one applies; after you have corrected it",
         .command = daemon->conf->clustered ? "slotshare reload" : reload_command};
 
     problem_write_reload_command(daemon->config_path, reload_command);

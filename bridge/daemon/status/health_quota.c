@@ -263,8 +263,7 @@ void daemon_health_add_quota_problems(struct daemon *daemon, struct problem_list
                                             .level = PROBLEM_CRITICAL,
                                             .since = daemon_wall_time(checkpoint->failed_since),
                                             .cost = checkpoint->error};
-        problem_add(out, &facts,
-                    "mail under quotas is held back, because their usage cannot be stored");
+        problem_add(out, &facts, "mail under quotas waits, because their usage cannot be stored");
     }
 
     add_volatile_state_problem(daemon, out);

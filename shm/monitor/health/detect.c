@@ -365,7 +365,8 @@ static void add_blocking_receiver_problems(const struct snapshot *snapshot,
             .about = blocked->receiver,
             .since = wall_time_ms_ago((int64_t)blocked->age_ms),
             .cost = blocked->reply,
-            .advice = "no limit helps: ask the receiver, or send from another address"};
+            .advice =
+                "a lower limit does not help: ask the receiver, or send from another address"};
         problem_add(out, &facts, "%s blocks this host", blocked->receiver);
     }
 }

@@ -238,8 +238,9 @@ void problems_detect_in_mail_table(const json_t *table, struct problem_list *out
     json_t *row;
     json_array_foreach(json_object_get(table, "limits"), i, row) {
         if (field_is_true(row, "floods")) {
-            problem_add_flood(out, field_text(row, "name"),
-                              "its waiting mail would use up its limit once more");
+            problem_add_flood(
+                out, field_text(row, "name"),
+                "more of its mail is waiting than it may send in one period of its limit");
         } else if (field_is_true(row, "outlives_queue") &&
                    !field_equals(row, "name", MAIL_ROW_OF_SENDERS)) {
             add_outlives_queue_problem(row, out);

@@ -527,7 +527,7 @@ class Members(Case):
         command = appears(one, "files-differ", "correct the file there")["command"]
         why = poll("the reason", lambda: workers[0].take_all() and
                    re.search("no limit can rise while [^;]*: (slotshare [^;]*)", explain(one)))
-        poll("the member", lambda: "mta2 has another file" in self.succeeds(one, why[1]))
+        poll("the member", lambda: "mta2 has a different configuration" in self.succeeds(one, why[1]))
         two.write_config(cluster.config_of(two))
         self.succeeds(two, command, (0, 75))
         self.succeeds(one, f"slotshare override set 14 --host {HOST} --for 1h --wait 150")

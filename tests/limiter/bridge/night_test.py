@@ -184,13 +184,13 @@ class Night(unittest.TestCase):
 
         # Is anything wrong? All displays of all nodes have the same list.
         mta3.reload(self.config(mta3, lower.replace("= 6", "= 60")))
-        self.everywhere("files-differ", rf'^mta3 has another file since .*{FULL}.* 6 -> 60; no limit can rise')
+        self.everywhere("files-differ", rf'^mta3 has a different configuration since .*{FULL}.* 6 -> 60; no limit can rise')
         self.everywhere("override", "closed by the limit 0")
-        self.answers(mta2, r"^\S+: mail WAITS.*; no limit can rise while mta3 has another file", "explain", "--host", FULL)
+        self.answers(mta2, r"^\S+: mail WAITS.*; no limit can rise while mta3 has a different configuration", "explain", "--host", FULL)
         self.answers(mta4, "6 -> 60\n +waiting: not all hosts have this file", "changes")
         self.assertRegex(mta4.ask("override", "set", "20", "--host", BLUE, "--for", "1h", "--wait", "0")[1],
                          r"mta3 \(behind a cut link\)(.*\n)+the limit rises from 0 to 20 when ")
-        self.answers(mta2, r"^\S+: .*; \d+ still applies, although it was set to 20 by .*mta3 \(has another file\)",
+        self.answers(mta2, r"^\S+: .*; \d+ still applies, although it was set to 20 by .*mta3 \(has a different configuration\)",
                      "explain", "--host", BLUE)
 
         def lists() -> list[list[Entry]] | None:
@@ -198,12 +198,12 @@ class Night(unittest.TestCase):
                 self.page(node, "status.json"), node.ask("status", "--json")[1], shmstat(node, "--json").stdout)]
             return found if all(one == found[0] for one in found) else None
         warnings = [entry["what"] for entry in wait_for("one list", lists)[0] if entry["level"] != "note"]
-        self.assertEqual([what for what in warnings if "another file" in what], ["mta3 has another file"])
+        self.assertEqual([what for what in warnings if "different configuration" in what], ["mta3 has a different configuration"])
         for node in self.nodes:
             code, out, _ = node.ask("status", "--check")
             self.assertEqual(code, 1)
             for text in (out, shmstat(node, "check").stdout, shmstat(node, "--once").stdout, self.page(node, "metrics")):
-                for what in ("mta5 is down", "mta3 has another file", "mta3 and mta4 do not hear each other"):
+                for what in ("mta5 is down", "mta3 has a different configuration", "mta3 and mta4 do not hear each other"):
                     self.assertIn(what, text)
         wait_for("these states", lambda: {
             row["name"]: (row["state"], row["unheard"]) for row in json.loads(shmstat(mta3, "--json").stdout)["cluster"]

@@ -124,7 +124,7 @@ class InACluster(Case):
                     worker.take()
             self.see("h1:not([data-level=ok])", r"^(Warning|Critical): mta[34] .* \(and \d more\)$", want)
             self.see("#tasks", r"(Warning|Critical): mta4 is down or cut off since .*slotshare member remove mta4 --dead")
-            self.see("#tasks", r"Warning: mta3 has another file")
+            self.see("#tasks", r"Warning: mta3 has a different configuration")
             self.see("#queues", r"mx.example.com host .*1 is kept for mta4.* [1-5] of 6 ", want)
             self.see("#queues", rf"blue.example host .*override until .*Was 12 until .* {name_of('anna')}, on mta2: for anna")
             self.see("#nodes", r"mta2 .* mta4 mta3 .* mta4 down since ", want)
@@ -148,7 +148,7 @@ class InACluster(Case):
             self.see("#why", "1 is kept for mta4.* mta4 is down", want)
             self.see("#holders", r"mta1 0 .* mta2 [1-4] [1-4] .* mta4 – – – down$", want)
             self.see("#past", "mta3: 6 → 60.* waiting")
-            self.see("#happens", "at most 3 open connections from now on.*That end waits while mta3 has another file. mta4 gets")
+            self.see("#happens", "at most 3 open connections from now on.*That end waits while mta3 has a different configuration. mta4 gets")
             self.enter("[name=limit]", "9")
             self.see("#happens", "up to 9 open connections.*A higher limit waits while mta3")
             self.check_access("Over time", "Who has the slots", "What a connection needs", "Change it for a time",

@@ -25,9 +25,9 @@ class ReloadInJoin(Case):
         self.new.start().kill()  # it has sent alone, so its segment is that of a single host
         status, errors = self.new.join_as_service(self.first.invite(), self.lower)
         self.assertEqual(status, 75, errors)
-        self.assertIn("Waiting for the members to agree: mta2 (has another file)", errors)
+        self.assertIn("Waiting for the members to agree: mta2 (has a different configuration)", errors)
         self.assertIn("run this on mta2:\n    sudo slotshare reload --all\n", errors)
-        self.assertIn("it waits for mta2 (has another file); to keep that file, run 'slotshare reload --all' there",
+        self.assertIn("it waits for mta2 (has a different configuration); to keep that file, run 'slotshare reload --all' there",
                       self.new.ask("status")[1])
 
         self.assertEqual(self.second.ask("reload", "--all", "--wait", "150")[0], 0)
@@ -43,7 +43,7 @@ class ReloadInJoin(Case):
         self.assertEqual(self.first.ask("reload", "--wait", "0")[0], 75)
         wait_for("the warning", lambda: "files-differ" in self.first.ask("status", "--json")[1])
         invitation = self.first.invite()
-        self.refused(self.new, invitation, "has another file. Run 'slotshare reload --all' on the member whose file is right")
+        self.refused(self.new, invitation, "has a different configuration. Run 'slotshare reload --all' on the member whose file is right")
 
         self.assertEqual(self.first.ask("reload", "--all", "--wait", "150")[0], 0)
         self.add(self.new, invitation, "--replace-limits")

@@ -52,7 +52,7 @@ class Limits(Case):
             self.assertIn('limit of [host "mx.example.com"] 12 -> 6', out)
             self.assertIn("host:mx.example.com, 4 in use here", out)
             # A session needs only the coordinator, so mta1 may not have heard of mta3 yet.
-            wait_for("mta3 is named", lambda: "mta3 (has another file)" in a.ask("reload", "--wait", "0")[1])
+            wait_for("mta3 is named", lambda: "mta3 (has a different configuration)" in a.ask("reload", "--wait", "0")[1])
             b.process.send_signal(signal.SIGHUP)
             wait_for("the proposal", lambda: b.says("event=config_proposed"))
             # On every node that knows the file: no more than the new opening deal, at once.
@@ -600,11 +600,11 @@ class NewNodes(Case):
             self.write([c], limit(7))
             for node in cluster.nodes:
                 node.start(found=False, says="event=waiting")
-            wait_for("why they wait", lambda: a.says("mta3 (has another file)"))
-            self.assertIn("mta3 (has another file)", self.open_segment(a))
+            wait_for("why they wait", lambda: a.says("mta3 (has a different configuration)"))
+            self.assertIn("mta3 (has a different configuration)", self.open_segment(a))
             status = b.ask("status")[1]
             self.assertIn("nothing yet: a new host", status)
-            self.assertRegex(status, "^CRITICAL .*this new node has no limits yet since .*; it waits for ")
+            self.assertRegex(status, "^CRITICAL .*this new host has no limits yet since .*; it waits for ")
             self.assertEqual(b.ask("status", "--check")[0], 2)
             c.kill()
             self.assertNotIn("there is no such segment yet", self.open_segment(c))

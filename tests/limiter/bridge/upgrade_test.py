@@ -104,9 +104,9 @@ class Upgrade(unittest.TestCase):
         new, old, _ = cluster.nodes
         self.assertEqual(old.status()["refused"], {})
         new.reload(cluster.config_of(new, cluster.LIMITS.replace("12", "13")))
-        wait_for("the reason", lambda: "mta2 (has another file, or runs an earlier version" in
+        wait_for("the reason", lambda: "mta2 (has a different configuration, or runs an earlier version" in
                  new.status().get("pending", {}).get("waits_for", ""))
-        wait_for("the warning", lambda: "mta1 has another file, or runs a later version" in old.ask("status")[1])
+        wait_for("the warning", lambda: "mta1 has a different configuration, or runs a later version" in old.ask("status")[1])
         new.reload(cluster.config_of(new))
         wait_for("the withdrawal", lambda: "pending" not in new.status())
 

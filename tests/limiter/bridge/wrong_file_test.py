@@ -184,10 +184,10 @@ class Members(unittest.TestCase):
             self.check_draft(wrong)
             wrong.reload(cluster.config_of(wrong, limit(60)))
             for node in cluster.nodes:
-                wait_for("the warning", lambda n=node: "mta3 has another file" in shmstat(n, "check").stdout)
+                wait_for("the warning", lambda n=node: "mta3 has a different configuration" in shmstat(n, "check").stdout)
                 self.assertIn('{kind="files-differ",level="warning",member="mta3",', shmstat(node, "--openmetrics").stdout)
             wrong.reload(cluster.config_of(wrong))
-            wait_for("their end", lambda: not any(warns(n, "another file") for n in cluster.nodes))
+            wait_for("their end", lambda: not any(warns(n, "different configuration") for n in cluster.nodes))
             self.assertEqual(wrong.kill(signal.SIGTERM), 0)
             self.assertFalse([name for name in os.listdir(wrong.directory) if "bulletin" in name])
 

@@ -193,7 +193,7 @@ function slotshareTransport(given, { binding, sender, domain, wait = 600, path }
             }
 
             if (retryMs >= leftMs() || (reason && retryMs === TOO_MANY_RECIPIENTS)) {
-                throw failure(reason || `a limit holds mail to ${host} for more than ${wait} s: see "slotshare status"`);
+                throw failure(reason || `a limit delays mail to ${host} for more than ${wait} s: see "slotshare status"`);
             }
             if (reason && !hasWarned) process.emitWarning(`slotshare: mail waits: ${reason}`);
             hasWarned ||= Boolean(reason);

@@ -256,7 +256,7 @@ const struct command command_history = {
         "For each limit: the connections or messages of this host, and how often it had to wait;\n"
         "the longest wait on any host, and how long the limit was full or held mail back.\n"
         "With COUNTER, the same for each hour. The most delayed come first, so that you see\n"
-        "which limits hold mail back, and which are never reached. COUNTER can also be the name\n"
+        "which limits delay mail, and which are never reached. COUNTER can also be the name\n"
         "of a host, a domain or a [limit].\n"
         "\n"
         "The bridge keeps a week of this host, for 1000 limits. It stores that every five\n"

@@ -169,7 +169,7 @@ const struct command command_quota = {
     .summary = "state how much of a quota is used",
     .examples = "slotshare quota set-used host:relay.example,messages 120",
     .details =
-        "After a fault, slotshare may not know what was sent under a quota, and holds mail back\n"
+        "After a fault, slotshare may not know what was sent under a quota, and delays mail\n"
         "to be safe. Look up the true NUMBER, for example in the dashboard of your relay, and\n"
         "state it once, on any host. It replaces all that the hosts count, assume or set aside of\n"
         "that quota, and the rest can be sent at once. 'slotshare status' and 'slotshare explain'\n"
