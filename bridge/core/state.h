@@ -152,7 +152,7 @@ struct account_entry {
     uint64_t listed_in;  /* epoch of its last record, if that came with or after its quota report */
     uint64_t resend_due; /* when to send the grant again; CORE_NEVER: it is part of an admission */
     /* Last time that the member had no more than an even split of the slots: see "turns" in
-     * accounts/allocate.c. */
+     * accounts/targets.c. */
     uint64_t last_without_remainder;
     /* Last time that the member used a remainder slot, which an even split leaves; 0: never. */
     uint64_t last_remainder_use;
