@@ -58,7 +58,8 @@ if(NOT SLOTSHARE_PRETEND_NEXT)
     set(bridge ${PROJECT_SOURCE_DIR}/bridge)
     set(next_layout ${shm}/segment/segment.c ${shm}/segment/create.c ${shm}/segment/layout.c
         ${shm}/segment/incompatible.c ${shm}/api/views/stat.c ${shm}/api/strerror.c)
-    set(next_text ${bridge}/wire/convert.c ${bridge}/wire/decode.c ${bridge}/wire/encode.c ${bridge}/daemon/base/state_files.c
+    set(next_text ${bridge}/wire/convert.c ${bridge}/wire/decode.c ${bridge}/wire/encode.c
+        ${bridge}/wire/shapes.c ${bridge}/daemon/base/state_files.c
         ${PROJECT_SOURCE_DIR}/conf/overrides/serialize.c ${PROJECT_SOURCE_DIR}/conf/cluster/defaults.c)
     set(minor ${PROJECT_VERSION_MAJOR}.${PROJECT_VERSION_MINOR})
     # Another patch version has the same layout of the segment. The next version has another one.

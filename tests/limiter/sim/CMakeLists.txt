@@ -30,7 +30,7 @@ list(TRANSFORM sim_core PREPEND ${PROJECT_SOURCE_DIR}/)
 add_executable(cluster-scale EXCLUDE_FROM_ALL scale.c ${sim_world} ${sim_core}
                ${PROJECT_SOURCE_DIR}/conf/cluster/base_share.c ${PROJECT_SOURCE_DIR}/bridge/wire/arena.c
                ${PROJECT_SOURCE_DIR}/bridge/wire/convert.c ${PROJECT_SOURCE_DIR}/bridge/wire/encode.c
-               ${PROJECT_SOURCE_DIR}/bridge/wire/decode.c
+               ${PROJECT_SOURCE_DIR}/bridge/wire/decode.c ${PROJECT_SOURCE_DIR}/bridge/wire/shapes.c
                $<TARGET_OBJECTS:slotshare_wire_generated>)
 target_compile_definitions(cluster-scale PRIVATE SLOTSHARE_MEMBERS_MAX=1000 SIM_NODES=1000)
 target_include_directories(cluster-scale SYSTEM PRIVATE ${PROJECT_BINARY_DIR}/bridge)
