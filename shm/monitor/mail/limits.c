@@ -47,7 +47,7 @@ struct slotshare_detail limits_read_details(slotshare *handle, const struct slot
     return detail;
 }
 
-bool has_limit(const struct slotshare_explanation *why) {
+bool limits_any_applies(const struct slotshare_explanation *why) {
     for (uint32_t i = 0; i < why->count; i++) {
         if (why->counter[i].limit != SLOTSHARE_UNLIMITED) {
             return true;

@@ -129,7 +129,7 @@ struct slotshare_detail limits_read_details(slotshare *handle, const struct slot
                                             const char *binding);
 
 /** Does a limit apply to the connection or to messages in it? */
-bool has_limit(const struct slotshare_explanation *why);
+bool limits_any_applies(const struct slotshare_explanation *why);
 
 /** Return whether a limit of this section applies. section: as in struct slotshare_limit */
 bool limits_have_section(const struct slotshare_explanation *why, const char *section);

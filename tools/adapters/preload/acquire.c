@@ -298,5 +298,6 @@ void segment_report_smtp_reply(const struct connection *connection, const char *
 
 bool connection_is_limited(const struct connection *connection) {
     struct call call = {.connection = connection_names(connection)};
-    return call_outside_chroot(&call, call_explain) != SLOTSHARE_OK || has_limit(&call.why);
+    return call_outside_chroot(&call, call_explain) != SLOTSHARE_OK ||
+           limits_any_applies(&call.why);
 }

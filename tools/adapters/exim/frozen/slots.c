@@ -578,7 +578,7 @@ void slots_release_closed(const struct settings *settings,
         struct call call = {.connection = *connection};
         if (closed != NULL &&
             call_segment_and_log_errors(settings, &call, call_explain) == SLOTSHARE_OK &&
-            has_limit(&call.why)) {
+            limits_any_applies(&call.why)) {
             wait_for_receiver_to_close(slot, closed);
         }
         release_slot(settings, slot);

@@ -209,7 +209,7 @@ static int add_counters_and_names(struct search *search, const slotshare_counter
 
 static void note_if_limited(struct search *search, const struct slotshare_explanation *why) {
     if (!search->limited) {
-        search->limited = has_limit(why);
+        search->limited = limits_any_applies(why);
     }
 }
 
@@ -242,7 +242,7 @@ static int add_further_host(struct search *search, struct slotshare_explanation 
     if (result != SLOTSHARE_OK) {
         return result;
     }
-    if (!has_limit(why)) {
+    if (!limits_any_applies(why)) {
         return SLOTSHARE_OK;
     }
     if (is_skipped_and_closed(search, why)) {
@@ -312,7 +312,8 @@ void site_choose_host(slotshare *handle, const struct slotshare_connection *to,
 
     out[0] = '\0';
     while (host_iterator_next(&hosts, host) == SLOTSHARE_OK) {
-        if (slotshare_explain(handle, &without_domain, &why) == SLOTSHARE_OK && has_limit(&why)) {
+        if (slotshare_explain(handle, &without_domain, &why) == SLOTSHARE_OK &&
+            limits_any_applies(&why)) {
             memcpy(out, host, strlen(host) + 1);
             return;
         }
@@ -364,7 +365,7 @@ int site_lowest_domain_limit(slotshare *handle, const struct slotshare_connectio
     while (explain_next_host_of_site(handle, &hosts, &to_host, host, &with)) {
         const struct slotshare_connection without_domain = {.binding = to_host.binding,
                                                             .host = to_host.host};
-        if (!has_limit(&with) ||
+        if (!limits_any_applies(&with) ||
             slotshare_explain(handle, &without_domain, &without) != SLOTSHARE_OK) {
             continue;
         }
