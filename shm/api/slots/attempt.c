@@ -11,7 +11,13 @@
  * 4. After a refusal, it finds the counter that is to blame, and registers the caller there.
  *
  * A `position` is the place of a counter in the connection's slotshare_counters. Every caller
- * has a struct waiter, even one that does not wait.
+ * has a struct waiter, even one that does not wait. The steps write these fields of it:
+ *
+ *   step  paced_by   refused                         woken                      acquired
+ *   1     the pace   the pace's counter, or else 0   cleared by a refusal
+ *   2                the counter where it yields     cleared if for priority
+ *   3                the counter that is full                                   its slots
+ *   4                the counter to blame
  */
 #include "shm/api/slots/attempt.h"
 
@@ -101,18 +107,24 @@ static void record_caller_served(const slotshare *handle, const slotshare_counte
 }
 
 /* Leave the free slot of this counter alone if it is claimed for another caller.
- * @return false: the caller may acquire, because
- *   - it is the waiter that was woken, or the slot is not claimed; or
- *   - the limit is only observed, and so has no waiters; or
- *   - it does not wait, and has now used its one chance in this round to take such a slot (wait.h)
- */
+ * @return true: this caller has yielded, and must not acquire */
 static bool yield_claimed_slot(const slotshare *handle, struct thread *self,
                                const struct waiter *waiter, struct counter *entry) {
+    if (waiter->woken || !wait_free_slot_is_claimed(entry)) {
+        return false; /* it is claimed for this caller, or for none */
+    }
+
     /* relaxed: affects only the order of callers, not how many slots they acquire */
-    return !waiter->woken && wait_free_slot_is_claimed(entry) &&
-           !(atomic_load_explicit(&entry->cap, memory_order_relaxed) & CAP_OBSERVE) &&
-           (waiter->will_wait || !counter_may_admit(handle, entry) ||
-            !wait_may_bypass_waiters(entry, &self->pass));
+    if ((atomic_load_explicit(&entry->cap, memory_order_relaxed) & CAP_OBSERVE) != 0) {
+        return false; /* an observed limit has no waiters */
+    }
+    if (waiter->will_wait || !counter_may_admit(handle, entry)) {
+        return true;
+    }
+
+    /* A caller that does not wait has one chance in each round to take such a slot (wait.h). This
+     * call uses that chance up. */
+    return !wait_may_bypass_waiters(entry, &self->pass);
 }
 
 /* Let another caller go first at the counter at `position`, if one is entitled to.
@@ -350,10 +362,9 @@ static void track_refused_large_message(const slotshare *handle, const struct th
     }
 }
 
-/* Choose the counter that has refused the caller, and show the others what it waits for. */
-static void record_blocking_counter(const slotshare *handle, struct thread *self,
-                                    const slotshare_counters *counters, struct waiter *waiter) {
-    /* Bring the throttles up to date, because a refused caller takes their steps (throttle.h). */
+/* Bring the throttles up to date, because a refused caller takes their steps (throttle.h). */
+static void update_throttles(const slotshare *handle, const slotshare_counters *counters,
+                             const struct waiter *waiter) {
     for (uint32_t i = 0; i < counters->count; i++) {
         const uint32_t cost = rate_cost_of_message(handle, counters, i, waiter->recipients);
         if (cost > 1) {
@@ -362,15 +373,13 @@ static void record_blocking_counter(const slotshare *handle, struct thread *self
         (void)throttle_note_open_connections(&handle->segment, counters->counter[i].index);
         caps_apply_throttle(&handle->segment, counters->counter[i].index);
     }
+}
 
-    if (counters->count > 1) {
-        waiter->refused = find_blocking_counter(handle, self, counters, waiter);
-    }
-    track_refused_large_message(handle, self, counters, waiter);
-    demand_record_message_size(handle, counters, waiter);
-
-    /* A priority caller announces itself. An ordinary one does so only if the counter has a
-     * priority state already, so that it gets its turn. */
+/* Enter a refused caller in the priority state of the counter that blocks it. A priority caller
+ * announces itself. An ordinary one does so only if the counter has such a state already, so that
+ * it gets its turn. */
+static void announce_priority(const slotshare *handle, const struct thread *self,
+                              const slotshare_counters *counters, struct waiter *waiter) {
     const bool listed = waiter_has_priority(handle, counters, waiter, waiter->refused);
     bool takes_part_in_priority;
     if (listed) {
@@ -383,6 +392,19 @@ static void record_blocking_counter(const slotshare *handle, struct thread *self
         waiter_register_priority(handle, self, counters, waiter->refused, waiter->recipients,
                                  listed);
     }
+}
+
+/* Replace waiter->refused by the counter that is to blame, and show the others what the caller
+ * waits for. */
+static void record_blocking_counter(const slotshare *handle, struct thread *self,
+                                    const slotshare_counters *counters, struct waiter *waiter) {
+    update_throttles(handle, counters, waiter);
+    if (counters->count > 1) {
+        waiter->refused = find_blocking_counter(handle, self, counters, waiter);
+    }
+    track_refused_large_message(handle, self, counters, waiter);
+    demand_record_message_size(handle, counters, waiter);
+    announce_priority(handle, self, counters, waiter);
 }
 
 /* ---- paces ---- */

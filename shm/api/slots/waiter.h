@@ -37,6 +37,17 @@ int waiter_try_acquire(slotshare *handle, struct thread *self, const slotshare_c
 uint64_t waiter_max_sleep_ms(const slotshare *handle, const struct thread *self,
                              const slotshare_counters *counters, const struct waiter *waiter);
 
+/** Forget the moves and reservations of a waiter, so that it can serve another request. This
+ * releases nothing. */
+static inline void waiter_forget_reservations(struct waiter *waiter) {
+    waiter->futile_moves = 0;
+    waiter->has_lost = false;
+    waiter->reserved_until = 0;
+    waiter->doublings = 0;
+    waiter->kept_rate = 0;
+    waiter->kept_slots = 0;
+}
+
 /** End the wait, and release what the waiter has reserved. */
 void waiter_stop_waiting(slotshare *handle, struct thread *self, const slotshare_counters *counters,
                          struct waiter *waiter);
