@@ -260,7 +260,39 @@ static bool counter_usage_was_stated_since(const struct control *control, uint32
            control_usage_was_stated_since(&control->assumed, name, time);
 }
 
-/* Raise a quota to rate_allowance_of_new_counter() for each crash that concerns it. */
+/* Return whether the bridge meets this counter for the first time. Each earlier meeting has left
+ * one of three marks. */
+static bool is_first_visit(const struct sample *sample, const struct rate_stored *rate) {
+    if (rate->listed) {
+        return false; /* it has been granted an allowance */
+    }
+    if (sample->restored == rate->generation) {
+        return false; /* its usage was restored from the checkpoint */
+    }
+    return !assumed_usage_has_notes(sample, rate->generation);
+}
+
+static enum control_cause cause_of_crash(const struct control_crash *crash) {
+    return crash->kind == CONTROL_CRASH_INHERITED ? CONTROL_CAUSE_INHERITED : CONTROL_CAUSE_BOOT;
+}
+
+/* Return whether usage of this quota must be assumed for a crash. An inherited crash is only for
+ * shared quotas, and one that was handed over is only for the limits of this node. */
+static bool crash_affects_quota(const struct control *control, uint32_t index,
+                                const struct counter_setup *setup,
+                                const struct control_crash *crash) {
+    const enum control_crash_kind ignored_kind =
+        setup->is_per_node ? CONTROL_CRASH_INHERITED : CONTROL_CRASH_HANDED_OVER;
+
+    return crash->kind != ignored_kind &&
+           !counter_usage_was_stated_since(control, index, crash->since);
+}
+
+/* Raise a quota to rate_allowance_of_new_counter() for each crash that affects it.
+ *
+ * This relies on the order of control_record_crash(), the latest first. For the Nth crash, the
+ * usage is raised to N allowances, and what is added dates from that crash. So the allowances of
+ * old crashes, which may have expired, never stand in for those of later ones. */
 static void apply_usage_assumed_for_crashes(struct control *control, uint32_t index,
                                             const struct counter_setup *setup) {
     const struct control_assumed *assumed = &control->assumed;
@@ -274,28 +306,20 @@ static void apply_usage_assumed_for_crashes(struct control *control, uint32_t in
     }
 
     /* If a worker was the first to use the counter, it has counted this usage already. Then the
-     * usage only needs its note, which the first visit makes. */
-    const bool is_first_visit = !rate.listed && sample->restored != rate.generation &&
-                                sample->assumed_in != rate.generation;
+     * usage only needs its note, and only once. Decide that before the loop adds any note. */
+    const bool lacks_notes = is_first_visit(sample, &rate);
     uint32_t minimum = 0;
 
     for (uint32_t i = 0; i < assumed->crashes; i++) {
         const struct control_crash *crash = &assumed->crash[i];
-        const enum control_cause cause =
-            crash->kind == CONTROL_CRASH_INHERITED ? CONTROL_CAUSE_INHERITED : CONTROL_CAUSE_BOOT;
+        const enum control_cause cause = cause_of_crash(crash);
         const uint64_t age_ms = (uint64_t)((int64_t)clock_boot() - crash->since);
-
-        /* An inherited crash is only for shared quotas, and one that was handed over is only for
-         * the limits of this node. */
-        const enum control_crash_kind ignored_kind =
-            setup->is_per_node ? CONTROL_CRASH_INHERITED : CONTROL_CRASH_HANDED_OVER;
-        if (crash->kind == ignored_kind ||
-            counter_usage_was_stated_since(control, index, crash->since)) {
+        if (!crash_affects_quota(control, index, setup, crash)) {
             continue;
         }
 
         minimum += per_crash;
-        if (is_first_visit && rate.in_use >= minimum) {
+        if (lacks_notes && rate.in_use >= minimum) {
             assumed_usage_note(
                 control, index,
                 &(struct control_assumption){.count = per_crash, .cause = cause, .ms = age_ms});
@@ -304,30 +328,36 @@ static void apply_usage_assumed_for_crashes(struct control *control, uint32_t in
     }
 }
 
+/* Return whether the hand-over has brought the usage of this quota, which includes the member's
+ * crashes. control_rate_add_inherited_usage() marks such a quota with the lower half of the id. */
+static bool came_with_hand_over(const struct sample *sample, uint64_t hand_over) {
+    return sample->inherited == (uint32_t)hand_over;
+}
+
+/* This does not mark the quota as done, so each call adds the usage again. With several
+ * crashes, the result is that of the last one in the window. */
 bool control_rate_inherit_crash_usage(struct control *control, const struct control_rate *rate,
                                       const struct control_assumed *theirs, uint64_t hand_over) {
-    bool added = false;
     if (rate->local || rate->unraised < 0 ||
-        control->sample[rate->index].inherited == (uint32_t)hand_over) {
+        came_with_hand_over(&control->sample[rate->index], hand_over)) {
         return false;
     }
 
-    /* Pin the counter, so that it is not evicted meanwhile. relaxed: only this thread changes the
-     * pin */
-    const bool was_pinned =
-        atomic_load_explicit(&control->handle->segment.counters[rate->index].pinned,
-                             memory_order_relaxed) != 0;
+    const bool was_pinned = control_counter_is_pinned(&control->handle->segment, rate->index);
     if (!control_pin_counter(control, rate->index, rate->name)) {
         return false;
     }
 
+    /* Add an allowance for each crash that is still in the window. Each is noted for monitoring,
+     * even if its events could not be added. */
+    bool last_was_added = false;
     for (uint32_t i = 0; i < theirs->crashes; i++) {
         const struct rate_age part = {
             .count = rate_allowance_of_new_counter((uint32_t)rate->unraised, rate->stored.seconds),
             .ms = (uint64_t)((int64_t)clock_boot() - theirs->crash[i].since)};
         if (part.count > 0 && part.ms < conf_padded_window_ms(rate->stored.seconds)) {
-            added = rate_add_events(&control->handle->segment, control->me, rate->index, part.count,
-                                    &part, /* age_count = */ 1);
+            last_was_added = rate_add_events(&control->handle->segment, control->me, rate->index,
+                                             part.count, &part, /* age_count = */ 1);
             assumed_usage_note(control, rate->index,
                                &(struct control_assumption){.count = part.count,
                                                             .cause = CONTROL_CAUSE_INHERITED,
@@ -338,11 +368,17 @@ bool control_rate_inherit_crash_usage(struct control *control, const struct cont
     if (!was_pinned) {
         control_unpin_counter(control, rate->index);
     }
-    return added;
+    return last_was_added;
 }
 
 void control_set_assumed_usage(struct control *control, const struct control_assumed *assumed) {
     control->assumed = *assumed;
+}
+
+/* Return whether it is known among how many holders the limits were divided when this host returned
+ * after the loss of its state. */
+static bool knows_holders_at_loss(const struct control_assumed *assumed) {
+    return assumed->holders.count != 0;
 }
 
 /* Return the largest base share that this host can have had when it lost its state. That share
@@ -350,7 +386,7 @@ void control_set_assumed_usage(struct control *control, const struct control_ass
  * the members, or because an operator raises the limit to make up for the loss. */
 static uint32_t base_share_when_state_was_lost(const struct control_assumed *assumed,
                                                const struct counter_setup *setup) {
-    if (assumed->holders.count == 0) {
+    if (!knows_holders_at_loss(assumed)) {
         return (uint32_t)setup->now.base_share;
     }
 
@@ -385,8 +421,9 @@ void assumed_usage_apply(struct control *control, uint32_t index,
     }
 
     const bool is_alone =
-        !segment_is_clustered(&control->handle->segment) && assumed->holders.count == 0;
+        !segment_is_clustered(&control->handle->segment) && !knows_holders_at_loss(assumed);
     if (lost_state_affects_quota(control, index, setup, is_alone)) {
+        /* A host that is alone can have used all of the limit. */
         const uint32_t share =
             is_alone ? (uint32_t)setup->now.limit : base_share_when_state_was_lost(assumed, setup);
         raise_usage_to_at_least(control, index, share, assumed->base_shares_since,

@@ -11,6 +11,11 @@ void assumed_usage_apply(struct control *control, uint32_t index,
 void assumed_usage_note(struct control *control, uint32_t index,
                         const struct control_assumption *part);
 
+/** Return whether assumed_usage_note() has noted anything about this generation of a counter. */
+static inline bool assumed_usage_has_notes(const struct sample *sample, uint32_t generation) {
+    return sample->assumed_in == generation;
+}
+
 /** Read the parts that still count. @return their number */
 uint32_t assumed_usage_read(const struct control *control, uint32_t index, uint32_t in_use,
                             struct control_assumption out[CONTROL_ASSUMPTIONS]);

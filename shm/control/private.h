@@ -35,8 +35,8 @@ struct control {
         bool listing;   /* it is under way */
         uint32_t next;  /* the index at which it continues */
         uint32_t shift; /* rate limits with less than 2^shift in use are left out */
-        uint32_t above; /* how many had at least 2^shift in use */
-        uint32_t half;  /* how many had at least half as much */
+        uint32_t above; /* how many have competed for a place: see compete_for_place() */
+        uint32_t half;  /* how many had at least half of 2^shift in use */
         uint32_t used;  /* how many were in use, and not contended */
     } busy_rates;
     uint32_t rates_used; /* busy_rates.used of the last complete search */
@@ -59,6 +59,13 @@ struct control {
         int64_t end; /* when that usage stops counting, in ms of CLOCK_BOOTTIME */
     } most_assumed[CONTROL_CAUSES];
 };
+
+/** Return whether a counter is pinned, and so cannot be evicted. Code that pins a counter for a
+ * moment asks this first, so that it leaves an earlier pin in place.
+ * relaxed: only the bridge's thread changes the pin */
+static inline bool control_counter_is_pinned(const struct segment *segment, uint32_t index) {
+    return atomic_load_explicit(&segment->counters[index].pinned, memory_order_relaxed) != 0;
+}
 
 /** Remove a counter without a record from segment->known, unless it is pinned. Only the bridge
  * writes there, so this needs no loop. */

@@ -150,17 +150,27 @@ void control_allow_unstored_quotas(struct control *control, struct rate_unlisted
     atomic_thread_fence(memory_order_seq_cst);
 }
 
-void control_note_checkpoint_written(struct control *control, uint64_t time_ms,
-                                     uint64_t known_above_s) {
-    struct header *header = control->handle->segment.header;
-    uint64_t unknown = 0;
+/* header.starts_known says that the usage from before this segment is known for all windows above
+ * so many seconds. Two values are special. */
+enum { KNOWN_FOR_NO_WINDOW = 0, KNOWN_FOR_ALL_WINDOWS = 1 };
 
-    /* Only the first value counts. release: after rate_add_events() */
-    if (known_above_s != 0) {
-        (void)atomic_compare_exchange_strong_explicit(&header->starts_known, &unknown,
+/* Set header.starts_known, unless it has been set before. */
+static void note_first_known_windows(struct header *header, uint64_t known_above_s) {
+    uint64_t expected = KNOWN_FOR_NO_WINDOW;
+
+    /* release: after rate_add_events() */
+    if (known_above_s != KNOWN_FOR_NO_WINDOW) {
+        (void)atomic_compare_exchange_strong_explicit(&header->starts_known, &expected,
                                                       known_above_s, memory_order_release,
                                                       memory_order_relaxed);
     }
+}
+
+void control_note_checkpoint_written(struct control *control, uint64_t time_ms,
+                                     uint64_t known_above_s) {
+    struct header *header = control->handle->segment.header;
+
+    note_first_known_windows(header, known_above_s);
     atomic_store_explicit(&header->usage_known_since, time_ms, memory_order_relaxed);
 }
 
@@ -169,19 +179,23 @@ uint32_t control_unknown_usage_window_s(const struct control *control) {
     /* relaxed: only the bridge changes it */
     const uint64_t known_above_s =
         atomic_load_explicit(&segment->header->starts_known, memory_order_relaxed);
-    if (segment_is_clustered(segment) ||
-        (known_above_s != 0 && known_above_s <= CONF_SECONDS_STORED)) {
+    if (segment_is_clustered(segment)) {
         return 0;
     }
+    if (known_above_s == KNOWN_FOR_NO_WINDOW) {
+        return CONF_SECONDS_MAX;
+    }
+    if (known_above_s <= CONF_SECONDS_STORED) {
+        return 0; /* no quota has so short a window */
+    }
 
-    return known_above_s != 0 && known_above_s < CONF_SECONDS_MAX ? (uint32_t)known_above_s
-                                                                  : CONF_SECONDS_MAX;
+    return known_above_s < CONF_SECONDS_MAX ? (uint32_t)known_above_s : CONF_SECONDS_MAX;
 }
 
 void control_end_wait_for_unknown_usage(struct control *control) {
-    /* The usage is now known for all windows above one second. release: after the assumed usage was
-     * added */
-    atomic_store_explicit(&control->handle->segment.header->starts_known, 1, memory_order_release);
+    /* release: after the assumed usage was added */
+    atomic_store_explicit(&control->handle->segment.header->starts_known, KNOWN_FOR_ALL_WINDOWS,
+                          memory_order_release);
 }
 
 /* ---- usage from elsewhere ---- */
@@ -245,10 +259,7 @@ int control_rate_add_inherited_usage(struct control *control, const struct contr
         return SLOTSHARE_ENAME; /* it is not a rate limit */
     }
 
-    /* Pin the counter, so that it is not evicted meanwhile. relaxed: only this thread changes the
-     * pin */
-    const bool was_pinned =
-        atomic_load_explicit(&segment->counters[*index].pinned, memory_order_relaxed) != 0;
+    const bool was_pinned = control_counter_is_pinned(segment, *index);
     if (!control_pin_counter(control, *index, name)) {
         return SLOTSHARE_ESTALE;
     }
@@ -279,20 +290,33 @@ void control_rate_clear_usage(struct control *control, const struct control_rate
     control->sample[rate->index].assumed_in = 0; /* drop its notes of assumed usage */
 }
 
+/* Stop the workers, so that the usage of a pinned quota is final. Then replace it by the corrected
+ * number of events.
+ * @return the usage before */
+static int32_t replace_usage(struct control *control, const struct segment *segment,
+                             struct control_rate *rate, const uint32_t *index, int32_t decrease,
+                             int32_t minimum) {
+    control_rate_revoke_allowance(control, rate, /* keep = */ 0);
+    control_rate_clear_usage(control, rate);
+
+    const int32_t old_usage = (int32_t)rate->stored.in_use;
+    const int32_t new_usage = MAX(old_usage - decrease, minimum);
+    (void)rate_add_events(segment, control->me, *index, (uint32_t)new_usage, /* ages = */ NULL,
+                          /* age_count = */ 0);
+    return old_usage;
+}
+
 int32_t control_rate_correct_usage(struct control *control, const char *name, int32_t decrease,
                                    int32_t minimum, uint32_t *index) {
     const struct segment *segment = &control->handle->segment;
     struct control_rate rate = {.name = name};
     struct counter_setup setup;
-    int32_t result = control_find_or_create_any_counter(control, name, /* local = */ true, index);
+    const int result = control_find_or_create_any_counter(control, name, /* local = */ true, index);
     if (result != SLOTSHARE_OK) {
         return result;
     }
 
-    /* Pin the counter, so that it is not evicted meanwhile. relaxed: only this thread changes the
-     * pin */
-    const bool was_pinned =
-        atomic_load_explicit(&segment->counters[*index].pinned, memory_order_relaxed) != 0;
+    const bool was_pinned = control_counter_is_pinned(segment, *index);
     if (!control_pin_counter(control, *index, name)) {
         return SLOTSHARE_ESTALE;
     }
@@ -301,23 +325,15 @@ int32_t control_rate_correct_usage(struct control *control, const char *name, in
     (void)caps_get_counter_setup(segment, name, &setup);
     assumed_usage_apply(control, *index, &setup);
 
-    /* Stop the workers, so that the usage is final. Then replace it by the corrected number of
-     * events. */
-    result = SLOTSHARE_ESTALE;
+    int32_t old_usage_or_error = SLOTSHARE_ESTALE;
     if (rate_read_quota_usage(segment, *index, &rate.stored)) {
-        control_rate_revoke_allowance(control, &rate, /* keep = */ 0);
-        control_rate_clear_usage(control, &rate);
-        const int32_t old_usage = (int32_t)rate.stored.in_use;
-        const int32_t new_usage = MAX(old_usage - decrease, minimum);
-        (void)rate_add_events(segment, control->me, *index, (uint32_t)new_usage, /* ages = */ NULL,
-                              /* age_count = */ 0);
-        result = old_usage;
+        old_usage_or_error = replace_usage(control, segment, &rate, index, decrease, minimum);
     }
 
     if (!was_pinned) {
         control_unpin_counter(control, *index);
     }
-    return result;
+    return old_usage_or_error;
 }
 
 void control_rate_age_usage(struct control *control, const struct control_rate *rate,
