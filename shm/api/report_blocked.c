@@ -38,6 +38,12 @@ static char hash_source(const struct slotshare_connection *connection) {
                   hash_name(from.address, strlen(from.address)));
 }
 
+/* Return whether a row is about the binding and address of this connection. */
+static bool row_has_source(const struct blocked *row,
+                           const struct slotshare_connection *connection) {
+    return row->reply[SOURCE_BYTE] == hash_source(connection);
+}
+
 /* Add a reply and its source to a row that has its name already, and store that row in *target. */
 static void pack_and_store_row(struct blocked_words *target, struct blocked *row,
                                const struct slotshare_connection *connection, const char *reply,
@@ -75,11 +81,18 @@ static void unpack_name_and_reply(const struct blocked *row, struct slotshare_bl
     text_sanitize_ascii(stat->reply);
 }
 
+/* Return whether `candidate` is a better row for a receiver than `best`: it is the receiver's own,
+ * or its last reply is older. */
+static bool is_better_row(const struct blocked *candidate, const struct blocked *best,
+                          uint64_t key) {
+    return candidate->key == key || candidate->last < best->last;
+}
+
 void blocking_receiver_record(const struct segment *segment,
                               const struct slotshare_connection *connection, const char *reply) {
     struct blocked_words *rows = segment_blocking_receivers(segment);
     struct blocked_words *target = NULL;
-    struct blocked row = {0};
+    struct blocked row = {0}; /* a copy of *target */
     _Static_assert(sizeof row.name == NAME_RECEIVER_SIZE, "a row has the whole name");
     char name[NAME_RECEIVER_SIZE] = "";
 
@@ -87,12 +100,11 @@ void blocking_receiver_record(const struct segment *segment,
     const uint64_t key = hash_name(name, strlen(name)) | 1; /* a free row has 0 */
     const uint64_t now = clock_boot();
 
-    /* Find the receiver's row, or else the one whose last reply is the oldest. `target` is the best
-     * row so far, and `row` a copy of it, so the loop ends once `row` has the receiver's key. */
+    /* Choose the best row. The search ends at the receiver's own. */
     for (int i = 0; i < BLOCKED && row.key != key; i++) {
         struct blocked candidate;
         atomic_copy_load(&candidate, rows[i].word, sizeof candidate);
-        if (target == NULL || candidate.key == key || candidate.last < row.last) {
+        if (target == NULL || is_better_row(&candidate, &row, key)) {
             target = &rows[i];
             row = candidate;
         }
@@ -138,8 +150,7 @@ int blocking_receiver_forget(const struct segment *segment,
         atomic_copy_load(&row, rows[i].word, sizeof row);
         row.name[sizeof row.name - 1] = '\0'; /* a torn row may lack its NUL */
 
-        if (row.key != 0 && speaks_for(name, row.name) &&
-            row.reply[SOURCE_BYTE] == hash_source(connection)) {
+        if (row.key != 0 && speaks_for(name, row.name) && row_has_source(&row, connection)) {
             atomic_copy_store(rows[i].word, &(struct blocked){0}, sizeof row);
         }
     }
