@@ -9,8 +9,16 @@
  *   back.
  * - At a rate limit, a message with many recipients needs capacity for all of them at once.
  *
- * What must be remembered between readings is in the counter's struct sample (sample.h). The
- * estimate decides only how a limit is divided, so the loads in this file are relaxed.
+ * Each *reading* first updates the counter's struct sample (sample.h), and then estimates from it.
+ * sample.recent_refusals, the refused callers that are expected back, changes in this order:
+ *
+ *   becomes      when                                         in
+ *   0            the entry has another counter                control_estimate_demand()
+ *   the growth   the number of refusals has grown             note_new_refusals()
+ *   0            it has not, for RECENT_MS + sample.poll_ms   expire_recent_refusals()
+ *   0            a long wait has ended REJOIN_MS ago          forget_refusals_of_ended_wait()
+ *
+ * The estimate decides only how a limit is divided, so the loads in this file are relaxed.
  */
 #include "shm/control/demand.h"
 
@@ -77,24 +85,28 @@ static void note_new_refusals(struct sample *sample, uint64_t refusals, int32_t 
     }
 }
 
-/* Keep sample->recent_refusals for as long as the refused callers are expected back. One that polls
- * is expected after the same pause as before, unless it has got a slot. Callers that wait are
- * counted as waiters instead. */
+/* Forget the refused callers once they are no longer expected back. One that polls is expected
+ * after the same pause as before, unless it has got a slot. */
+static void expire_recent_refusals(struct sample *sample, int32_t in_use, uint64_t pause_ms) {
+    const bool has_got_slot = in_use > sample->in_use_at_refusal;
+    const uint32_t poll_ms = has_got_slot ? 0 : sample->poll_ms;
+
+    if (pause_ms > RECENT_MS + poll_ms) {
+        sample->recent_refusals = 0;
+    }
+}
+
 static void update_recent_refusals(struct sample *sample, uint64_t refusals, int32_t in_use,
                                    bool has_waiters, uint64_t now) {
     const uint64_t pause_ms = now - sample->last_refusal;
     if (refusals != sample->refusals) {
         note_new_refusals(sample, refusals, in_use, pause_ms, now);
     } else {
-        const bool has_got_slot = in_use > sample->in_use_at_refusal;
-        const uint32_t poll_ms = has_got_slot ? 0 : sample->poll_ms;
-        if (pause_ms > RECENT_MS + poll_ms) {
-            sample->recent_refusals = 0;
-        }
+        expire_recent_refusals(sample, in_use, pause_ms);
     }
 
     if (has_waiters) {
-        sample->poll_ms = 0;
+        sample->poll_ms = 0; /* the callers wait, and are counted as waiters */
     }
 }
 
@@ -118,9 +130,22 @@ static void forget_refusals_of_ended_wait(struct sample *sample, bool has_waiter
     sample->was_waiting = has_waiters;
 }
 
-/* Return since when the share has been too small, given that it is too small now. */
-static uint64_t start_of_shortage(const struct sample *sample, uint64_t now) {
-    return sample->short_since != 0 ? sample->short_since : now;
+/* ---- large messages at rate limits ---- */
+
+/* A *shortage* begins when the share is too small for a waiting message that the limit has room
+ * for. It ends when the share suffices, or when no caller wants anything. */
+enum { NO_SHORTAGE = 0 }; /* in sample.short_since */
+
+static void update_shortage(struct sample *sample, bool is_short, uint64_t now) {
+    if (!is_short) {
+        sample->short_since = NO_SHORTAGE;
+        return;
+    }
+    sample->short_since = sample->short_since != NO_SHORTAGE ? sample->short_since : now;
+}
+
+static void end_shortage_if_idle(struct sample *sample, int32_t callers) {
+    sample->short_since = callers == 0 ? NO_SHORTAGE : sample->short_since;
 }
 
 /* Return whether a node whose share is too small for a message asks for more now. It does in its
@@ -140,9 +165,7 @@ static bool has_turn_to_ask(const struct segment *segment, const struct sample *
  * get a part, and then none could ever send. So a node that gets too little asks only in some
  * turns, by chance, and leaves the capacity to the others in between.
  *
- * control->name must have the counter's name, as control_counter_read() leaves it.
- * sample->short_since is updated when the message is compared with the share, and cleared when no
- * caller wants anything. In all other cases, a shortage that has begun goes on. */
+ * As for control_estimate_demand(), control->name must have the counter's name. */
 static int32_t estimate_extra_rate_demand(struct control *control, uint32_t index, int32_t in_use,
                                           int32_t extra_demand, uint64_t now) {
     const struct segment *segment = &control->handle->segment;
@@ -158,8 +181,7 @@ static int32_t estimate_extra_rate_demand(struct control *control, uint32_t inde
     }
 
     if (message_size <= 1 || extra_demand == 0) {
-        /* No large message waits. If no caller waits at all, the shortage is over. */
-        sample->short_since = extra_demand == 0 ? 0 : sample->short_since;
+        end_shortage_if_idle(sample, extra_demand);
         return extra_demand;
     }
 
@@ -168,9 +190,8 @@ static int32_t estimate_extra_rate_demand(struct control *control, uint32_t inde
         return 0; /* no share would help, and smaller messages elsewhere can use the rest */
     }
 
-    /* Remember since when the share has been too small for the message. */
     const bool is_short = (uint32_t)(in_use + message_size) > share;
-    sample->short_since = is_short ? start_of_shortage(sample, now) : 0;
+    update_shortage(sample, is_short, now);
 
     const struct ruleset rules = segment_rules(segment, NULL);
     struct share_holders members;
@@ -182,6 +203,8 @@ static int32_t estimate_extra_rate_demand(struct control *control, uint32_t inde
     }
     return MAX(message_size, extra_demand);
 }
+
+/* ---- the estimate ---- */
 
 /* The result is the sum of two parts, and at most CONF_LIMIT_MAX:
  *
@@ -210,7 +233,7 @@ int32_t control_estimate_demand(struct control *control, uint32_t index, int32_t
     count_waiting_threads(control, now);
 
     /* Forget the refusals and the waiting of a former counter in this entry. The other fields of
-     * the sample stay until they are next updated. */
+     * the sample stay until they are next updated, so at worst they distort the estimate. */
     if (sample->generation != generation) {
         sample->generation = generation;
         sample->refusals = sample->last_refusal = sample->recent_refusals = 0;
