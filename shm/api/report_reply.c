@@ -48,6 +48,16 @@ enum {
 /* The values of report.node. */
 enum { FROM_WORKER = 0, FROM_BRIDGE = 1 };
 
+/* report.record and report.accepted are stored plus 1, so that 0 can mean none. */
+static inline uint32_t report_encode_optional(uint32_t value) {
+    return value + 1;
+}
+
+/* Return the slot record of a report's connection; UINT32_MAX, which no held slot has: none. */
+static uint32_t slot_record_of(const struct report *report) {
+    return report->record - 1;
+}
+
 /* Return the index of the counter that a report is about. The lower half of counter_unique_id() is
  * that index plus 1. The counter may have been evicted since. */
 static uint32_t counter_index_of(const struct report *report) {
@@ -60,8 +70,8 @@ static uint32_t counter_index_of(const struct report *report) {
  * @param counter_id  its counter_unique_id()
  * @param open        its open connections; raised to the highest number that a report has seen
  * @return whether enough different connections were refused for a throttle */
-static bool weigh_recent_refusals(const struct segment *segment, uint64_t counter_id,
-                                  uint64_t since, uint32_t *open) {
+static bool reply_ring_weigh_refusals(const struct segment *segment, uint64_t counter_id,
+                                      uint64_t since, uint32_t *open) {
     uint64_t refused_tags[REFUSALS_NEEDED];
     uint32_t refused = 0;
 
@@ -95,19 +105,19 @@ static bool weigh_recent_refusals(const struct segment *segment, uint64_t counte
 /* Return how many of this node's open connections under a counter the receiver has not refused.
  * @param latest  the report that is being made, which is not in the ring yet
  * @param limit   the counter's limit in force, which may be SLOTSHARE_UNLIMITED */
-static uint32_t count_local_accepted_connections(const struct segment *segment, uint32_t index,
-                                                 const struct report *latest, int32_t limit) {
+static uint32_t reply_ring_count_accepted(const struct segment *segment, uint32_t index,
+                                          const struct report *latest, int32_t limit) {
     uint32_t refused_records[REPORTS + 1] = {latest->record};
     uint32_t refused = latest->record != 0 ? 1 : 0;
 
-    /* Collect the slot records of the refused connections that are still open, each only once.
-     * A report without a record yields the index UINT32_MAX, which no held slot has. */
+    /* Collect the slot records of the refused connections that are still open, each only once. */
     for (uint32_t i = 0; i < REPORTS; i++) {
         struct report report;
         bool is_refused =
             atomic_copy_load_row(&report, segment->reports[i].word, sizeof report) != 0 &&
             report.counter == latest->counter && report.at + REFUSAL_LIFETIME_MS > latest->at &&
-            slot_is_held(segment, (slotshare_slot){.record = report.record - 1, .tag = report.tag});
+            slot_is_held(segment,
+                         (slotshare_slot){.record = slot_record_of(&report), .tag = report.tag});
         for (uint32_t r = 0; r < refused; r++) {
             if (is_refused && refused_records[r] == report.record) {
                 is_refused = false; /* it is in the list already */
@@ -129,7 +139,7 @@ static uint32_t count_local_accepted_connections(const struct segment *segment, 
 
 /* Return the time from which replies count again after this throttle, on clock_boot().
  * @param observed  the counter's limit is not enforced */
-static uint64_t end_of_throttle_hold_down(const struct conf_override *throttle, bool observed) {
+static uint64_t reply_hold_down_end(const struct conf_override *throttle, bool observed) {
     /* throttle->ms is the end of its present step, or of its tombstone. */
     const uint64_t step_ms =
         throttle->over ? throttle_tombstone_ms(throttle) : back_off_step_ms(throttle);
@@ -161,7 +171,7 @@ static bool reply_can_still_throttle(const struct segment *segment, uint32_t row
     return counter_at(segment, index) != NULL &&
            counter_unique_id(segment, index) == report.counter &&
            (!throttle_read(segment, index, &throttle) ||
-            report.at > end_of_throttle_hold_down(&throttle, /* observed = */ false));
+            report.at > reply_hold_down_end(&throttle, /* observed = */ false));
 }
 
 uint32_t back_off_count_unexpired_replies(const struct segment *segment) {
@@ -192,6 +202,15 @@ static uint64_t claim_row_in_reply_ring(const struct segment *segment, uint64_t 
     return number;
 }
 
+/* Store a complete report, and wake the bridge, which forwards it. */
+static void reply_ring_store(const struct segment *segment, const struct report *report,
+                             uint64_t now) {
+    const uint64_t number = claim_row_in_reply_ring(segment, now);
+
+    atomic_copy_store_row(segment->reports[number % REPORTS].word, number, report, sizeof *report);
+    doorbell_ring(segment->header);
+}
+
 bool back_off_apply(const struct segment *segment, uint32_t index,
                     const struct conf_override *throttle, bool received) {
     if (!throttle_store(segment, index, throttle, received)) {
@@ -211,11 +230,8 @@ static bool replies_may_throttle(const struct ruleset_match *match) {
 }
 
 /* Add the cause and the wall-clock times to a throttle that back_off_lower_limit() has computed. */
-static void note_cause_of_throttle(struct conf_override *throttle,
-                                   const struct ruleset_match *match, const char *node,
+static void note_cause_of_throttle(struct conf_override *throttle, const char *node,
                                    const struct report *report) {
-    throttle->over = match->observed;
-    throttle->lowered.goal = match->limit;
     throttle->lowered.at = (uint64_t)time(NULL);
     throttle->until = throttle->lowered.at + back_off_step_ms(throttle) / 1000;
     (void)snprintf(throttle->lowered.node, sizeof throttle->lowered.node, "%.*s",
@@ -223,81 +239,145 @@ static void note_cause_of_throttle(struct conf_override *throttle,
     memcpy(throttle->lowered.reply, report->reply, sizeof report->reply);
 }
 
-/* Add the counter's id to a report, and the numbers of open and of accepted connections to both
- * the report and the refusal. Both get the higher of their numbers of open connections. */
-static void complete_report(const struct segment *segment, uint32_t index,
-                            const struct conf_override *throttle, struct back_off_refusal *refusal,
-                            struct report *report) {
+/* What the stored throttle of a counter means for a new reply. */
+struct throttle_status {
+    bool is_in_force;
+    /* It is in force and adaptive, and so is the configured back-off. Each reply changes it. */
+    bool is_learning;
+    uint64_t hold_down_end; /* earlier replies do not count; 0: all do */
+};
+
+/* Return whether a reply is neither recorded nor acted on.
+ * @param stored  the counter's throttle, which is read only if it is in force */
+static bool must_ignore_reply(const struct ruleset_match *match, const struct conf_override *stored,
+                              const struct throttle_status *status, const struct report *report) {
+    if (!replies_may_throttle(match)) {
+        return true;
+    }
+    if (status->is_in_force && !conf_override_is_back_off(stored)) {
+        return true; /* an operator has set it */
+    }
+    if (report->at < status->hold_down_end) {
+        return true;
+    }
+
+    /* Only the node that got the reply lets its throttle learn from it. */
+    return status->is_learning && report->node != FROM_WORKER;
+}
+
+/* Return the lower of a throttle's limit and the configured one. Either may be unlimited. */
+static int32_t lower_of_limits(const struct conf_override *throttle,
+                               const struct ruleset_match *match) {
+    return cap_decode_limit(
+        cap_min(cap_encode_limit(throttle->limit), cap_encode_limit(match->limit)));
+}
+
+/* Give a report and its refusal the higher of their two numbers of open connections. A report from
+ * a bridge can know of more than this node does. */
+static void merge_open_connections(struct report *report, struct back_off_refusal *refusal) {
     report->in_use = MAX(report->in_use, refusal->open);
     refusal->open = report->in_use;
-    report->counter = counter_unique_id(segment, index);
+}
 
-    refusal->accepted = count_local_accepted_connections(segment, index, report, throttle->limit);
+/* Count this node's accepted connections for the refusal. The report gets that number only if it is
+ * a worker's, about a shared counter whose back-off is adaptive. */
+static void add_accepted_connections(const struct segment *segment, uint32_t index, int32_t limit,
+                                     struct report *report, struct back_off_refusal *refusal) {
+    refusal->accepted = reply_ring_count_accepted(segment, index, report, limit);
     if (refusal->shared && back_off_is_adaptive(refusal->by) && report->node == FROM_WORKER) {
-        report->accepted = refusal->accepted + 1;
+        report->accepted = report_encode_optional(refusal->accepted);
     }
 }
 
-/* Store a reply to a counter, and throttle that counter if there are enough. For a limit that is
- * only observed, store a throttle that is already over, so that the log shows it.
- * Every path ends with caps_apply_throttle(), directly or through back_off_apply().
- * @param node  the member that got the reply */
+/* Return the time from which on the reports in the ring count towards a throttle. */
+static uint64_t start_of_evidence(const struct throttle_status *status, uint64_t now) {
+    if (now > status->hold_down_end + REFUSAL_LIFETIME_MS) {
+        return now - REFUSAL_LIFETIME_MS;
+    }
+    return status->hold_down_end;
+}
+
+/* Compute the throttle that a recorded reply calls for. A learning throttle takes each reply as it
+ * is. Any other needs enough reports in the ring, and starts from the most open connections that
+ * one of them has seen.
+ * @param throttle  the baseline; gets the new throttle
+ * @return false: the limit stays as it is */
+static bool compute_lower_throttle(const struct segment *segment, const struct report *report,
+                                   const struct throttle_status *status, uint64_t now,
+                                   struct back_off_refusal *refusal,
+                                   struct conf_override *throttle) {
+    bool has_evidence = true;
+    if (!status->is_learning) {
+        has_evidence = reply_ring_weigh_refusals(segment, report->counter,
+                                                 start_of_evidence(status, now), &refusal->open);
+    }
+    refusal->open = cap_min(refusal->open, CONF_LIMIT_MAX);
+    if (!has_evidence) {
+        return false;
+    }
+
+    return back_off_lower_limit(throttle, refusal);
+}
+
+/* Store and enforce a throttle that compute_lower_throttle() has made. That of a limit which is
+ * only observed is stored as over, so that it refuses nothing, but the log shows it. */
+static void apply_lower_throttle(const struct segment *segment, const struct ruleset_match *match,
+                                 uint32_t index, const char *node, const struct report *report,
+                                 struct conf_override *throttle) {
+    throttle->over = match->observed;
+    throttle->lowered.goal = match->limit;
+    note_cause_of_throttle(throttle, node, report);
+    if (!back_off_apply(segment, index, throttle, /* received = */ false)) {
+        caps_apply_throttle(segment, index);
+    }
+}
+
+/* Ignore a reply to a counter, or record it, or record it and throttle the counter. In all three
+ * cases, the counter's cap is brought up to date.
+ * @param node    the member that got the reply
+ * @param report  is completed here */
 static void record_reply_and_throttle(const struct segment *segment, const struct ruleset *rules,
                                       const struct ruleset_match *match, uint32_t index,
                                       const char *node, struct report *report) {
     struct conf_override throttle;
-    const bool has_throttle = throttle_read(segment, index, &throttle);
-    const bool is_throttled = has_throttle && !throttle.over;
+    const bool is_stored = throttle_read(segment, index, &throttle);
+    struct throttle_status status = {.is_in_force = is_stored && !throttle.over};
     const uint64_t now = clock_boot();
-    const uint64_t hold_down_end =
-        has_throttle ? end_of_throttle_hold_down(&throttle, match->observed) : 0;
+    if (is_stored) {
+        status.hold_down_end = reply_hold_down_end(&throttle, match->observed);
+    }
+
     struct back_off_refusal refusal = {.by = match->back_off,
                                        .open = throttle_count_open_connections(segment, index),
                                        .shared = ruleset_summary(rules).clustered &&
                                                  !conf_is_per_node(match->option) &&
                                                  !match->observed,
                                        .now = now};
+    status.is_learning = status.is_in_force && back_off_is_adaptive(throttle.lowered.by) &&
+                         back_off_is_adaptive(refusal.by);
 
-    /* Once an adaptive throttle is in force, each single reply changes it. So only the node that
-     * got the reply acts on it. */
-    const bool is_learning = is_throttled && back_off_is_adaptive(throttle.lowered.by) &&
-                             back_off_is_adaptive(refusal.by);
-
-    /* Ignore the reply also if an operator has set the throttle, and during the hold-down time. */
-    if (!replies_may_throttle(match) || (is_throttled && !conf_override_is_back_off(&throttle)) ||
-        report->at < hold_down_end || (is_learning && report->node != FROM_WORKER)) {
+    if (must_ignore_reply(match, &throttle, &status, report)) {
         caps_apply_throttle(segment, index); /* the process that stored it may have died first */
         return;
     }
 
-    /* Begin from the throttle in force, but never above the configured limit. `last.version` is
-     * valid even if throttle_read() has returned false. */
-    if (!is_throttled) {
+    /* From here on, `throttle` is the new one. It begins as the throttle in force, or else as the
+     * configured limit. Even a failed read has set `last.version`. */
+    if (!status.is_in_force) {
         throttle = (struct conf_override){.limit = match->limit, .last = throttle.last};
     }
-    throttle.limit =
-        cap_decode_limit(cap_min(cap_encode_limit(throttle.limit), cap_encode_limit(match->limit)));
+    throttle.limit = lower_of_limits(&throttle, match);
 
-    complete_report(segment, index, &throttle, &refusal, report);
-    const uint64_t number = claim_row_in_reply_ring(segment, now);
-    atomic_copy_store_row(segment->reports[number % REPORTS].word, number, report, sizeof *report);
-    doorbell_ring(segment->header);
+    merge_open_connections(report, &refusal);
+    report->counter = counter_unique_id(segment, index);
+    add_accepted_connections(segment, index, throttle.limit, report, &refusal);
+    reply_ring_store(segment, report, now);
 
-    /* Decide, by the replies that are recent and came after the hold-down time. */
-    const uint64_t since =
-        now > hold_down_end + REFUSAL_LIFETIME_MS ? now - REFUSAL_LIFETIME_MS : hold_down_end;
-    const bool is_proven =
-        is_learning || weigh_recent_refusals(segment, report->counter, since, &refusal.open);
-    refusal.open = cap_min(refusal.open, CONF_LIMIT_MAX);
-    if (!is_proven || !back_off_lower_limit(&throttle, &refusal)) {
+    if (!compute_lower_throttle(segment, report, &status, now, &refusal, &throttle)) {
         caps_apply_throttle(segment, index); /* so that report->accepted takes effect */
         return;
     }
-
-    note_cause_of_throttle(&throttle, match, node, report);
-    if (!back_off_apply(segment, index, &throttle, /* received = */ false)) {
-        caps_apply_throttle(segment, index);
-    }
+    apply_lower_throttle(segment, match, index, node, report, &throttle);
 }
 
 /* Return whether the configuration still lets a throttle that replies have caused lower this
@@ -361,23 +441,28 @@ bool back_off_correct_throttle(const struct segment *segment, const struct throt
 
 /* ---- reporting ---- */
 
-/* Find the limit among `matches` that a reply fits best. A counter without a limit is a
- * candidate only if nothing but quotas limits the connection. Of rate limits that fit equally,
- * that with the shortest window wins.
- * @param has_limit  set if one of `matches` is a limit other than a quota. It is never cleared,
- *                   so it accumulates over the calls for one connection
- * @param best       gets the limit, unless the result is 0
- * @return how well it fits, as back_off_score_limit_to_throttle(); 0: none fits */
-static unsigned choose_limit_to_throttle(const struct ruleset *rules,
-                                         const struct ruleset_matches *matches, bool is_too_fast,
-                                         bool is_relay, bool *has_limit,
-                                         const struct ruleset_match **best) {
+/* Set *has_limit if one of `matches` is a limit other than a quota. Otherwise leave it as it is. */
+static void note_limit_other_than_quota(const struct ruleset_matches *matches, bool *has_limit) {
     for (uint32_t i = 0; i < matches->count; i++) {
         const struct ruleset_match *match = &matches->match[i];
         const bool is_quota = match->back_off.seconds != 0 &&
                               !back_off_applies_to_window(match->seconds, match->back_off);
         *has_limit = *has_limit || (match->limit >= 0 && !is_quota);
     }
+}
+
+/* Find the limit among `matches` that a reply fits best. Of rate limits that fit equally, that with
+ * the shortest window wins.
+ * @param has_limit  whether something other than a quota limits the mail, by these matches or those
+ *                   of an earlier call. If not, a counter of open connections is a candidate even
+ *                   without a limit
+ * @param best       gets the limit, unless the result is 0
+ * @return how well it fits, as back_off_score_limit_to_throttle(); 0: none fits */
+static unsigned choose_limit_to_throttle(const struct ruleset *rules,
+                                         const struct ruleset_matches *matches, bool is_too_fast,
+                                         bool is_relay, bool *has_limit,
+                                         const struct ruleset_match **best) {
+    note_limit_other_than_quota(matches, has_limit);
 
     unsigned best_score = 0;
     for (uint32_t i = 0; i < matches->count; i++) {
@@ -401,18 +486,35 @@ static unsigned choose_limit_to_throttle(const struct ruleset *rules,
 
 /* Return whether a complaint about this limit leads to a throttle, and not to a pace. A penalty
  * answers every complaint. An adaptive throttle can learn only a number of open connections. */
-static bool is_answered_by_throttle(const struct ruleset_match *match, bool is_too_fast) {
+static bool reply_is_answered_by_throttle(const struct ruleset_match *match, bool is_too_fast) {
     return !back_off_is_adaptive(match->back_off) ||
            (!is_too_fast && !conf_is_rate_limit(match->option));
 }
 
-/* Some receivers use the same words for a limit on the rate of connections as for one on their
- * number. So if a counter is or was throttled, a temporary refusal while no connection is
- * accepted also counts as a strike against the pace. After STRIKES_OF_A_RATE in a row, what the
- * throttle has learned is wrong, and it is ended.
+/* Return whether a report is a *strike*: a temporary refusal under a counter that is or was
+ * throttled, while the receiver accepts no connection at all.
+ * @param in_use    this node's connections under the counter
+ * @param throttle  gets the counter's throttle, if the result is true */
+static bool is_strike(const struct segment *segment, uint32_t index, uint32_t in_use,
+                      const struct report *report, struct conf_override *throttle) {
+    const bool is_permanent = report->reply[0] == '5';
+    if (is_permanent || !throttle_read(segment, index, throttle)) {
+        return false;
+    }
+
+    const int32_t limit = throttle->over ? SLOTSHARE_UNLIMITED : throttle->limit;
+    if (throttle_count_open_connections(segment, index) > in_use) {
+        return false; /* other nodes have connections open */
+    }
+    return reply_ring_count_accepted(segment, index, report, limit) == 0;
+}
+
+/* Act on a reply about a counter whose back-off is adaptive, if it is a strike. Some receivers use
+ * the same words for a limit on the rate of connections as for one on their number, so each strike
+ * also counts against the pace. STRIKES_OF_A_RATE in a row show such a receiver. What the throttle
+ * has learned is wrong then, so it is ended.
  * @param report  gets the counter's id
- * @return true: the receiver limits the rate, so the reply must not throttle the counter;
- *         false: the reply is no strike, or was recorded as one of the first few */
+ * @return true: the pace alone answers the reply; false: the reply must go to the throttle */
 static bool add_strike_if_none_is_accepted(const struct segment *segment,
                                            const struct slotshare_connection *connection,
                                            uint32_t index, struct pacing_reply full_reply,
@@ -421,14 +523,7 @@ static bool add_strike_if_none_is_accepted(const struct segment *segment,
     const uint32_t in_use = (uint32_t)counter_in_use(segment, &segment->counters[index]);
 
     report->counter = counter_unique_id(segment, index);
-    const bool is_permanent = report->reply[0] == '5';
-    if (is_permanent || !throttle_read(segment, index, &throttle)) {
-        return false;
-    }
-
-    const int32_t limit = throttle.over ? SLOTSHARE_UNLIMITED : throttle.limit;
-    if (throttle_count_open_connections(segment, index) > in_use ||
-        count_local_accepted_connections(segment, index, report, limit) > 0) {
+    if (!is_strike(segment, index, in_use, report, &throttle)) {
         return false;
     }
     if (pacing_note_refusal(segment, connection, report, full_reply, /* is_block = */ false) <
@@ -446,8 +541,15 @@ static bool add_strike_if_none_is_accepted(const struct segment *segment,
 /* The two sets of limits that a reply can be about. */
 enum { OF_CONNECTION, OF_MESSAGE, LIMIT_SETS };
 
-/* Throttle the counter that a reply is about, or else slow its receiver. If a rate limit of
- * connections and one of messages fit equally well, throttle both.
+_Static_assert(OF_CONNECTION == 0 && LIMIT_SETS == 2, "OF_MESSAGE - set is the other set");
+
+/* Answer a complaint. A set *takes* it if its best limit fits at least as well as that of the other
+ * set, and reply_is_answered_by_throttle() holds. The first case that applies decides:
+ *
+ *   a set takes it                         the throttle of its best limit; both sets can take it
+ *   it is "too fast", or some limit fits   the pace
+ *   otherwise                              nothing
+ *
  * @return SLOTSHARE_OK; as caps_resolve_connection() */
 static int throttle_for_reply(const struct segment *segment,
                               const struct slotshare_connection *connection, bool is_too_fast,
@@ -483,7 +585,7 @@ static int throttle_for_reply(const struct segment *segment,
         if (best[set] == NULL || score[set] < score[other_set]) {
             continue;
         }
-        if (!is_answered_by_throttle(best[set], is_too_fast)) {
+        if (!reply_is_answered_by_throttle(best[set], is_too_fast)) {
             continue;
         }
 
@@ -494,7 +596,7 @@ static int throttle_for_reply(const struct segment *segment,
             continue;
         }
 
-        /* Do not throttle if the receiver turns out to limit the rate of connections. */
+        /* A receiver that turns out to limit the rate of connections gets only a pace. */
         if (back_off_is_adaptive(best[set]->back_off) &&
             add_strike_if_none_is_accepted(segment, connection, index, full_reply, &own_report)) {
             continue;
@@ -575,7 +677,7 @@ int slotshare_report_for(slotshare *handle, const slotshare_slot *slot,
     struct report report = {0};
     if (slot != NULL) {
         report.tag = slot->tag;
-        report.record = (uint32_t)slot->record + 1;
+        report.record = report_encode_optional((uint32_t)slot->record);
     } else {
         /* Without a slot, the number of the latest report identifies the connection. Reports that
          * are made at the same moment can get the same one, and then count as one connection.
@@ -665,7 +767,7 @@ void back_off_add_reported_reply(const struct segment *segment, uint32_t index, 
     /* Only the beginning of the reply is known here. Unless that clearly means "too many", treat it
      * as "too fast". An adaptive throttle then ignores it, and the host that got it decides. */
     const enum reply_meaning meaning = reply_classify(&rules, stored.reply, NULL);
-    if (is_answered_by_throttle(&match, meaning != REPLY_TOO_MANY)) {
+    if (reply_is_answered_by_throttle(&match, meaning != REPLY_TOO_MANY)) {
         record_reply_and_throttle(segment, &rules, &match, index, node, &stored);
     }
 }
