@@ -121,7 +121,7 @@ int caps_resolve_counter(const struct segment *segment, const char *name,
     return result;
 }
 
-/* ---- caps ------------------------------------------------------------------------------------ */
+/* ---- dividing a limit ------------------------------------------------------------------------ */
 
 /* One counter's limit under one rule set, and how it is divided. */
 struct division {
@@ -232,6 +232,75 @@ static bool change_keeps_rate_shares(const struct division *now, const struct di
     return now->part.seconds != 0 && next->part.seconds != 0 && next->part.limit >= 0;
 }
 
+/* ---- what monitoring shows ------------------------------------------------------------------- */
+
+/* These functions write the fields of a setup that only describe its limit. The active rule gives
+ * the first values, and the other sources replace them in this order:
+ *
+ *   source                  until           hours        reply    limit
+ *   ceiling rule set        of an override  if closed             ceiling_limit
+ *   throttle                always                       set      throttled_limit
+ *   pending rule                            unless closed above
+ *   ... with a lower limit  always                       cleared  next.limit, not ceiling_limit
+ *   ... with a higher one                                         now.limit
+ *
+ * caps_effective_limit() chooses among the limits. */
+
+static uint64_t end_of_override(const struct ruleset_match *match) {
+    return match->overridden ? match->until : 0;
+}
+
+static void show_hours(struct counter_setup *setup, const struct ruleset_match *match) {
+    setup->opens_at = match->opens_at;
+    setup->utc_offset_min = match->utc_offset_min;
+}
+
+static void show_ceiling_rule(struct counter_setup *setup, const struct ruleset_match *lower) {
+    if (lower->overridden) {
+        setup->until = lower->until;
+    }
+    if (lower->opens_at != 0) { /* a member closes its hours by this set */
+        show_hours(setup, lower);
+    }
+}
+
+static void show_throttle(struct counter_setup *setup, const struct conf_override *throttle) {
+    setup->until = throttle->until;
+    memcpy(setup->reply, throttle->lowered.reply, sizeof setup->reply);
+}
+
+/* Valid until show_lower_pending_limit(). */
+static bool is_closed_under_ceiling_rules(const struct counter_setup *setup) {
+    return setup->ceiling_limit != CAPS_NO_LIMIT && setup->opens_at != 0;
+}
+
+static void show_pending_hours(struct counter_setup *setup, const struct ruleset_match *pending) {
+    if (!is_closed_under_ceiling_rules(setup)) {
+        show_hours(setup, pending);
+    }
+}
+
+/* A pending limit that is the lowest of all is in force already, and hides the other sources. */
+static void show_lower_pending_limit(struct counter_setup *setup,
+                                     const struct ruleset_match *pending) {
+    setup->reply[0] = '\0';
+    setup->until = end_of_override(pending);
+    setup->lower_limit_is_pending = true;
+    setup->ceiling_limit = CAPS_NO_LIMIT;
+}
+
+/* The cap is made of now.base_share and now.reserve, which stay those of the active rule. */
+static void show_higher_pending_limit(struct counter_setup *setup, int32_t limit) {
+    setup->now.limit = limit;
+}
+
+/* ---- the setup ------------------------------------------------------------------------------- */
+
+/* Set the ceiling, unless there is a lower one. @param ceiling  from caps_encode_optional() */
+static void lower_ceiling(struct counter_setup *setup, uint32_t ceiling) {
+    setup->ceiling = setup->ceiling != CAPS_NO_LIMIT ? cap_min(setup->ceiling, ceiling) : ceiling;
+}
+
 /* Set setup->ceiling to what the ceiling rule set lowers this counter to. If an override or closed
  * hours cause that, also note when they end. */
 static void apply_ceiling_rules_to_setup(const struct segment *segment, const char *name,
@@ -252,19 +321,12 @@ static void apply_ceiling_rules_to_setup(const struct segment *segment, const ch
     const bool lowers = summary.foreign ? limit_is_lower(division.part.reserve, setup->now.reserve)
                                         : limit_is_lower(division.part.limit, setup->now.limit);
     const bool drains = summary.drained && !ruleset_summary(in_force).drained;
-    setup->ceiling = lowers || drains ? caps_encode_optional((uint32_t)allowed) : 0;
-    setup->ceiling_limit =
-        !summary.foreign && lowers ? caps_encode_optional((uint32_t)division.part.limit) : 0;
-    if (!lowers) {
-        return;
-    }
-
-    if (lower.overridden) {
-        setup->until = lower.until;
-    }
-    if (lower.opens_at != 0) { /* a member closes its hours by this set */
-        setup->opens_at = lower.opens_at;
-        setup->utc_offset_min = lower.utc_offset_min;
+    setup->ceiling = lowers || drains ? caps_encode_optional((uint32_t)allowed) : CAPS_NO_LIMIT;
+    setup->ceiling_limit = !summary.foreign && lowers
+                               ? caps_encode_optional((uint32_t)division.part.limit)
+                               : CAPS_NO_LIMIT;
+    if (lowers) {
+        show_ceiling_rule(setup, &lower);
     }
 }
 
@@ -286,16 +348,14 @@ static void apply_throttle_to_setup(const struct segment *segment,
 
     setup->throttled_limit =
         caps_encode_optional(cap_min((uint32_t)throttle.limit, cap_encode_limit(match->limit)));
-    setup->until = throttle.until;
-    memcpy(setup->reply, throttle.lowered.reply, sizeof setup->reply);
+    show_throttle(setup, &throttle);
 
-    /* This node can be held to less than the throttle. If the ceiling rule set has set a ceiling,
-     * too, the lower one applies. */
+    /* This node can be held to less than the throttle. */
     const uint32_t local_bound = cap_min(throttle_get_ceiling(segment, index),
                                          throttle_local_accepted_count(segment, index));
     const uint32_t ceiling =
         caps_encode_optional(cap_min(caps_decode_optional(setup->throttled_limit), local_bound));
-    setup->ceiling = setup->ceiling != 0 ? cap_min(setup->ceiling, ceiling) : ceiling;
+    lower_ceiling(setup, ceiling);
 }
 
 /* Return true if the cluster uses the higher limits of the pending rule set already.
@@ -323,26 +383,22 @@ static void apply_pending_rules_to_setup(const struct ruleset *pending,
         compute_base_share_and_reserve(pending, pending_match, next);
     }
     setup->next = next->part;
-
-    /* The hours of the pending set apply, unless the ceiling rule set has closed them. */
-    if (setup->ceiling_limit == 0 || setup->opens_at == 0) {
-        setup->opens_at = pending_match->opens_at;
-        setup->utc_offset_min = pending_match->utc_offset_min;
-    }
+    show_pending_hours(setup, pending_match);
 }
 
-/* The setup is built in this order, and each step overwrites what monitoring shows:
- *
- * 1. The active rule sets `until` and the hours (opens_at and utc_offset_min).
- * 2. The ceiling rule set sets `ceiling` and ceiling_limit. If it lowers the limit by an override
- *    or by closed hours, it replaces `until` or the hours.
- * 3. A throttle sets throttled_limit and `reply`, replaces `until`, and can lower `ceiling`.
- * 4. The pending rule replaces the hours, unless step 2 has closed them. If its limit is the lowest
- *    of all, it replaces `until`, and clears `reply` and ceiling_limit.
- *
- * setup->now is this node's part under the active rule, with two exceptions. It is only observed if
- * the end of its override is pending, and it has a higher pending limit once the cluster uses that.
- */
+/* Return whether a rule set is pending, and no ceiling or throttle lowers the counter. */
+static bool is_pending_without_ceiling(const struct counter_setup *setup) {
+    return setup->pending != 0 && setup->ceiling == CAPS_NO_LIMIT;
+}
+
+/* Return whether the pending set raises a limit of the cluster, and leaves its shares alone. */
+static bool only_raises_shared_limit(const struct counter_setup *setup, const struct division *now,
+                                     const struct division *next) {
+    return !setup->is_per_node && !setup->shares_change && next->part.limit > now->part.limit;
+}
+
+/* Each source sets its own inputs of the cap: the active rule `now`, the ceiling rule set and the
+ * throttle `ceiling`, and the pending rule `next` and the flags about shares. */
 int caps_get_setup_from_match(const struct segment *segment, const struct ruleset_match *match,
                               uint64_t rules_generation, struct counter_setup *setup) {
     struct division now;
@@ -351,7 +407,7 @@ int caps_get_setup_from_match(const struct segment *segment, const struct rulese
 
     *setup = (struct counter_setup){.unraised = limit_without_raising_override(match),
                                     .line = match->line,
-                                    .until = match->overridden ? match->until : 0,
+                                    .until = end_of_override(match),
                                     .opens_at = match->opens_at,
                                     .utc_offset_min = match->utc_offset_min,
                                     .scope = match->scope,
@@ -368,10 +424,11 @@ int caps_get_setup_from_match(const struct segment *segment, const struct rulese
     apply_ceiling_rules_to_setup(segment, match->counter, &active, setup);
     apply_throttle_to_setup(segment, match, setup);
 
-    /* If only an override limits the counter, and its end is pending, stop enforcing it now. There
-     * is nothing left to divide, so this need not wait for the commit. */
+    /* If only an override limits the counter, and its end is pending, stop enforcing it now, by
+     * treating it as observed. There is nothing left to divide, so this need not wait for the
+     * commit. */
     struct ruleset pending = segment_rules_of_generation(segment, setup->pending);
-    if (setup->pending != 0 && setup->ceiling == 0 && !ruleset_summary(&active).drained &&
+    if (is_pending_without_ceiling(setup) && !ruleset_summary(&active).drained &&
         !ruleset_summary(&pending).drained && ruleset_drops_override(&pending, match)) {
         setup->now.observed = true;
         return SLOTSHARE_OK;
@@ -386,21 +443,20 @@ int caps_get_setup_from_match(const struct segment *segment, const struct rulese
 
     apply_pending_rules_to_setup(&pending, &pending_match, &now, &next, setup);
 
-    /* A pending limit that is lower is in force already, so monitoring shows that one. */
     if (!next.part.observed && limit_is_lower(next.part.limit, caps_effective_limit(setup))) {
-        setup->reply[0] = '\0';
-        setup->until = pending_match.overridden ? pending_match.until : 0;
-        setup->lower_limit_is_pending = true;
-        setup->ceiling_limit = 0;
+        show_lower_pending_limit(setup, &pending_match);
     }
-
-    /* Monitoring shows a higher one as soon as the cluster uses it. */
-    if (!setup->is_per_node && !setup->shares_change && next.part.limit > now.part.limit &&
+    if (only_raises_shared_limit(setup, &now, &next) &&
         pending_limits_are_in_use(segment, &pending)) {
-        setup->now.limit = next.part.limit;
+        show_higher_pending_limit(setup, next.part.limit);
     }
     return SLOTSHARE_OK;
 }
+
+/* ---- caps ------------------------------------------------------------------------------------ */
+
+/* A result of share_kept_after_change(). */
+#define RESTART_FROM_BASE_SHARE CAP_UNLIMITED
 
 /* Return the most that a share may be under the pending set, which is usually the base share there.
  * Rule 50: while members are absent, the others lend each other their new base shares. So a share
@@ -420,14 +476,15 @@ static int32_t max_share_under_pending_limit(const struct counter_setup *setup,
 static uint64_t pack_cap_within_pending_limit(const struct counter_setup *setup, uint32_t share,
                                               uint32_t reserve, int32_t grant_limit) {
     const bool pending_applies = setup->shares_change && !setup->next.observed;
-    const bool is_observed = setup->now.observed && !pending_applies && setup->throttled_limit == 0;
+    const bool is_observed =
+        setup->now.observed && !pending_applies && setup->throttled_limit == CAPS_NO_LIMIT;
     if (pending_applies) {
         share = cap_min(share, cap_encode_limit(max_share_under_pending_limit(setup, grant_limit)));
         reserve = cap_min(reserve, cap_encode_limit(setup->next.reserve));
     }
 
     uint64_t cap = pack_cap_word(share, reserve);
-    if (setup->ceiling != 0) {
+    if (setup->ceiling != CAPS_NO_LIMIT) {
         cap |= CAP_HAS_CEILING;
     }
     if (is_observed) {
@@ -468,8 +525,8 @@ bool caps_get_counter_setup(const struct segment *segment, const char *name,
     return caps_get_setup_and_rule(segment, name, &match, setup);
 }
 
-/* Return how much of the share of a counter outlives the change to the set in force. CAP_UNLIMITED:
- * the counter starts again from its base share. */
+/* Return how much of the share of a counter outlives the change to the set in force, or
+ * RESTART_FROM_BASE_SHARE. */
 static uint32_t share_kept_after_change(const struct segment *segment,
                                         const struct counter_setup *setup, const char *name,
                                         uint32_t share) {
@@ -480,7 +537,7 @@ static uint32_t share_kept_after_change(const struct segment *segment,
     struct division now;
     if (!compute_node_limit_by_name(segment, &old_rules, name, &match, &before) ||
         !compute_node_limit_by_name(segment, &new_rules, name, &match, &now)) {
-        return CAP_UNLIMITED;
+        return RESTART_FROM_BASE_SHARE;
     }
 
     if (limit_change_keeps_shares(&before, &now)) {
@@ -489,7 +546,7 @@ static uint32_t share_kept_after_change(const struct segment *segment,
     if (change_keeps_rate_shares(&before, &now)) {
         return cap_min(share, cap_encode_limit(now.part.base_share));
     }
-    return CAP_UNLIMITED;
+    return RESTART_FROM_BASE_SHARE;
 }
 
 /* Return the cap under the current rule sets. It depends only on them, on the old cap and on its
@@ -505,7 +562,7 @@ static uint64_t recompute_cap(const struct segment *segment, const struct counte
         const uint32_t share = is_committing
                                    ? share_kept_after_change(segment, setup, name, cap_share(cap))
                                    : cap_share(cap);
-        if (share == CAP_UNLIMITED) {
+        if (share == RESTART_FROM_BASE_SHARE) {
             return base_cap;
         }
 

@@ -49,7 +49,7 @@ struct node_limit {
 
 /** The limits of a counter according to all rule sets and its throttle: the inputs of its cap.
  * `line`, `until`, lower_limit_is_pending, ceiling_limit, `scope` and `reply` do not enter the cap,
- * but describe the limit for monitoring. caps_get_setup_from_match() in caps.c lists which source
+ * but describe the limit for monitoring. A table at the show_...() functions lists which source
  * has precedence. */
 struct counter_setup {
     struct node_limit now;
@@ -77,6 +77,8 @@ struct counter_setup {
     uint32_t ceiling;
 };
 
+enum { CAPS_NO_LIMIT = 0 }; /* in ceiling_limit, throttled_limit and `ceiling` */
+
 /** Convert a limit to the form of the optional fields above, and back. These store it + 1, so that
  * 0 means none, which decodes to UINT32_MAX. */
 static inline uint32_t caps_encode_optional(uint32_t limit) {
@@ -92,15 +94,29 @@ static inline uint32_t caps_decode_optional(uint32_t field) {
 int caps_get_setup_from_match(const struct segment *segment, const struct ruleset_match *match,
                               uint64_t rules_generation, struct counter_setup *setup);
 
+/** As caps_decode_optional(), for a field that is set, and in the type of a configured limit. */
+static inline int32_t caps_decode_limit(uint32_t field) {
+    return (int32_t)field - 1;
+}
+
+/** Return whether an optional field is set, and below this limit. The cast makes
+ * SLOTSHARE_UNLIMITED the highest number. */
+static inline bool caps_optional_is_below(uint32_t field, int32_t limit) {
+    return field != CAPS_NO_LIMIT && field - 1 < (uint32_t)limit;
+}
+
 /** Return the limit to show in monitoring. A throttle, and an override or a file that lowers the
- * limit, take effect before any commit. The cast makes SLOTSHARE_UNLIMITED the highest number. */
+ * limit, take effect before any commit. */
 static inline int32_t caps_effective_limit(const struct counter_setup *setup) {
-    const int32_t limit =
-        setup->throttled_limit != 0 ? (int32_t)setup->throttled_limit - 1 : setup->now.limit;
-    const int32_t next = setup->lower_limit_is_pending ? setup->next.limit : limit;
-    return setup->ceiling_limit != 0 && setup->ceiling_limit - 1 < (uint32_t)next
-               ? (int32_t)setup->ceiling_limit - 1
-               : next;
+    const bool is_throttled = setup->throttled_limit != CAPS_NO_LIMIT;
+    const int32_t active =
+        is_throttled ? caps_decode_limit(setup->throttled_limit) : setup->now.limit;
+    const int32_t limit = setup->lower_limit_is_pending ? setup->next.limit : active;
+
+    if (caps_optional_is_below(setup->ceiling_limit, limit)) {
+        return caps_decode_limit(setup->ceiling_limit);
+    }
+    return limit;
 }
 
 /** Collect the setup of a counter by its name. A counter that no rule set has any more is

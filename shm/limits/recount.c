@@ -9,6 +9,13 @@
  * 3. It stores their number in counter.carried_over, and marks those that are in excess.
  *
  * Any process can run a pass, without a lock. Passes are numbered, and the later one wins.
+ *
+ * slot.limits_gen says where a connection stands. Its values are, in ascending order:
+ *
+ *   LIMITS_GEN_NONE            another slot identifies the connection
+ *   LIMITS_GEN_CARRIED_OVER    it lacks a slot: add_missing_slots()
+ *   LIMITS_GEN_EXCESS | index  it is also in excess of that counter: mark_oldest_as_excess()
+ *   from LIMITS_GEN_OPEN on    it has all the slots that this generation of the limits requires
  */
 #include "shm/limits/recount.h"
 
@@ -26,6 +33,10 @@ enum {
     PASS_SHIFT = 20,   /* of the pass's number in counter.carried_over, which keeps 12 bits of it */
     PASS_LAG_MAX = 1000, /* a pass that so many later ones have overtaken stores nothing */
 };
+
+_Static_assert(LIMITS_GEN_CARRIED_OVER < LIMITS_GEN_EXCESS &&
+                   (LIMITS_GEN_EXCESS | UINT32_MAX) < LIMITS_GEN_OPEN,
+               "the marks are lower than any generation");
 
 /* ---- the counters of a connection ------------------------------------------------------------ */
 
@@ -51,7 +62,8 @@ static bool limits_open_connections(const struct segment *segment,
     return cap_reserve(caps_compute_base_cap(setup)) != CAP_UNLIMITED || setup->ceiling != 0;
 }
 
-/* Find the counters that the connection of this slot needs now.
+/* Find the counters that the connection of this slot needs now. If its names do not resolve, it
+ * needs none, and the caller treats that like any other result.
  * @return false: it has ended, or is damaged */
 static bool find_required_counters(const struct segment *segment, uint32_t me, uint32_t slot,
                                    struct required_counters *out) {
@@ -183,6 +195,13 @@ static bool add_missing_slots(struct pass *pass, uint32_t slot, uint64_t limits_
     return true;
 }
 
+/* Return whether a slot identifies a connection that is from an older generation, or is marked as
+ * carried over. */
+static bool needs_recount(const struct pass *pass, uint64_t word, uint64_t limits_gen) {
+    return slot_state(word) == SLOT_HELD && limits_gen != LIMITS_GEN_NONE &&
+           limits_gen < pass->limits_gen;
+}
+
 /* Find the missing slots of all connections that were opened under other rule sets, or may have
  * been. @return false: no memory */
 static bool find_missing_slots(struct pass *pass) {
@@ -193,10 +212,7 @@ static bool find_missing_slots(struct pass *pass) {
         uint64_t word = atomic_load_explicit(&slot->word, memory_order_acquire);
         uint64_t limits_gen = atomic_load_explicit(&slot->limits_gen, memory_order_relaxed);
 
-        /* Check each slot that identifies a connection, and is from an older generation. The marks
-         * of carried-over connections are lower than any generation, so these are checked again. */
-        if (slot_state(word) == SLOT_HELD && limits_gen != LIMITS_GEN_NONE &&
-            limits_gen < pass->limits_gen && !add_missing_slots(pass, i, limits_gen)) {
+        if (needs_recount(pass, word, limits_gen) && !add_missing_slots(pass, i, limits_gen)) {
             return false;
         }
     }

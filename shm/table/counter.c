@@ -116,6 +116,14 @@ static void publish_entry(struct counter *counter, uint32_t *generation) {
     *generation += 1;
 }
 
+/* Return what a claimed entry becomes when its claim ends. */
+static enum entry_kind kind_after_claim(uint32_t claim_number, bool keep) {
+    if (!keep) {
+        return ENTRY_FREE;
+    }
+    return claim_number == 0 ? ENTRY_LIVE : ENTRY_PART;
+}
+
 /* End the claims of `owner`. With `keep`, its entries stay in the table, and otherwise they
  * become free again. claims[0] is the counter itself, and the others are the parts of its name.
  * The loop runs backwards, because recovery takes a counter that is no longer CLAIMED for
@@ -127,16 +135,16 @@ static void end_claims(const struct segment *segment, uint32_t owner, bool keep)
         uint32_t link = atomic_load_explicit(&record->claims[i], memory_order_relaxed);
         struct counter *counter = link == NONE ? NULL : counter_at(segment, link - 1);
         uint32_t claimed_state = pack_entry_state(owner, ENTRY_CLAIMED);
-        const enum entry_kind next_kind = !keep ? ENTRY_FREE : i == 0 ? ENTRY_LIVE : ENTRY_PART;
+        const enum entry_kind next_kind = kind_after_claim(i, keep);
 
-        /* The compare-and-swap fails if the claim was noted but never won, or has ended already.
-         * Only an entry that it frees is subtracted from the total. */
-        if (counter != NULL &&
-            atomic_compare_exchange_strong_explicit(&counter->entry_state, &claimed_state,
-                                                    pack_entry_state(0, next_kind),
-                                                    memory_order_acq_rel, memory_order_relaxed) &&
-            !keep) {
-            atomic_fetch_sub_explicit(&segment->header->counters_used, 1, memory_order_relaxed);
+        if (counter != NULL) {
+            /* This fails if the claim was noted but never won, or has ended already. */
+            const bool has_ended = atomic_compare_exchange_strong_explicit(
+                &counter->entry_state, &claimed_state, pack_entry_state(0, next_kind),
+                memory_order_acq_rel, memory_order_relaxed);
+            if (has_ended && !keep) {
+                atomic_fetch_sub_explicit(&segment->header->counters_used, 1, memory_order_relaxed);
+            }
         }
 
         atomic_store_explicit(&record->claims[i], NONE, memory_order_relaxed);
@@ -302,13 +310,24 @@ int counter_find(const struct segment *segment, const char *name, size_t length,
 
 /* ---- inserting ------------------------------------------------------------------------------- */
 
+/* Return a cap that is not computed yet, and that differs from those of the entry's former
+ * counters. */
+static uint64_t unset_cap_of_generation(uint64_t entry_generation) {
+    return CAP_UNSET | (entry_generation / 2 & CAP_GEN_MASK) << CAP_GEN_SHIFT;
+}
+
+/* An entry that holds a part of a name has no cap. Its field `cap` has this id of the counter that
+ * it belongs to: {the odd generation under which that was built:32, link:32}. */
+static uint64_t pack_parent_id(uint32_t odd_generation, uint32_t index) {
+    return (uint64_t)odd_generation << 32 | (index + 1);
+}
+
 /* relaxed throughout: published by the compare-and-swap on the bucket (release) */
 static void fill_counter_entry(struct counter *counter, const struct name_words *name) {
     /* Stamp the cap and the ceiling with the entry's generation, so that they get values that this
      * entry has not had before. See struct recomputation in caps.c. */
     uint64_t entry_generation = atomic_load_explicit(&counter->generation, memory_order_relaxed);
-    atomic_store_explicit(&counter->cap,
-                          CAP_UNSET | (entry_generation / 2 & CAP_GEN_MASK) << CAP_GEN_SHIFT,
+    atomic_store_explicit(&counter->cap, unset_cap_of_generation(entry_generation),
                           memory_order_relaxed);
 
     atomic_store_explicit(&counter->wait, 0, memory_order_relaxed);
@@ -365,8 +384,7 @@ static int build_counter_entry(const struct segment *segment, uint32_t me,
     reset_claimed_entry(segment, me, counter, first_count);
     fill_counter_entry(counter, name);
 
-    /* Link a further entry for each part of a long name. Its `cap` names the counter that it
-     * belongs to, as {odd generation:32, link:32}. counter_free_name_entries() relies on that. */
+    /* Link a further entry for each part of a long name. */
     uint32_t generation = atomic_load_explicit(&counter->generation, memory_order_relaxed);
     _Atomic uint32_t *link = &counter->part;
     uint32_t claim_number = 1;
@@ -378,8 +396,8 @@ static int build_counter_entry(const struct segment *segment, uint32_t me,
             return SLOTSHARE_ECOUNTERS;
         }
 
-        atomic_store_explicit(&segment->counters[part_index].cap,
-                              (uint64_t)generation << 32 | (index + 1), memory_order_relaxed);
+        atomic_store_explicit(&segment->counters[part_index].cap, pack_parent_id(generation, index),
+                              memory_order_relaxed);
         atomic_store_explicit(link, part_index + 1, memory_order_relaxed);
         link = &counter_name_part(segment, part_index + 1)->next;
     }
@@ -401,12 +419,10 @@ int counter_insert(const struct segment *segment, uint32_t me, const char *name,
     pack_name_into_words(segment, name, length, &packed);
 
     /* Search, and link a new entry as the head of the chain that was searched. If that chain has
-     * changed meanwhile, search again with the same entry in hand. The compare-and-swap in the
-     * loop's condition is step 3, the commit point: it succeeds only if the chain is still the one
-     * in which the name was missing. */
+     * changed meanwhile, search again with the same entry in hand. */
     uint32_t new_index = NO_ENTRY; /* not built yet */
     uint32_t odd_generation = 0;
-    do {
+    for (;;) {
         int result = find_by_packed_name(segment, &packed, &head, index, generation);
         if (result != NAME_NOT_FOUND) {
             /* The name is in the table, or the table is damaged. Another process may have inserted
@@ -428,11 +444,16 @@ int counter_insert(const struct segment *segment, uint32_t me, const char *name,
 
         atomic_store_explicit(&segment->counters[new_index].next, bucket_chain_head(head),
                               memory_order_relaxed);
-        /* release: a search of the chain sees the whole entry */
-    } while (!atomic_compare_exchange_strong_explicit(
-        hash_bucket_of(segment, packed.hash), &head,
-        pack_bucket_word(bucket_version(head) + 1, new_index + 1), memory_order_acq_rel,
-        memory_order_relaxed));
+
+        /* Step 3, the commit point. It succeeds only if the chain is still the one in which the
+         * name was missing. release: a search of the chain sees the whole entry */
+        if (atomic_compare_exchange_strong_explicit(
+                hash_bucket_of(segment, packed.hash), &head,
+                pack_bucket_word(bucket_version(head) + 1, new_index + 1), memory_order_acq_rel,
+                memory_order_relaxed)) {
+            break;
+        }
+    }
 
     *index = new_index;
     *generation = odd_generation;
@@ -538,8 +559,16 @@ uint32_t counter_bitmap_next(const struct segment *segment, const _Atomic uint64
 
 /* ---- removing -------------------------------------------------------------------------------- */
 
-/* The results of locate_in_chain(). Only CHAIN_CHANGED is negative, and only IN_CHAIN positive. */
+/* The results of locate_in_chain(). */
 enum { CHAIN_CHANGED = -1, NOT_IN_CHAIN = 0, IN_CHAIN = 1 };
+
+static bool chain_has_changed(int place) {
+    return place < NOT_IN_CHAIN;
+}
+
+static bool is_in_chain(int place) {
+    return place > NOT_IN_CHAIN;
+}
 
 /* Find an entry in its chain.
  * @param previous  set to the link that points to the entry; NULL: it is the head
@@ -578,7 +607,7 @@ bool counter_unlink(const struct segment *segment, uint32_t index) {
         uint64_t head;
         _Atomic uint32_t *previous;
         int place = locate_in_chain(segment, index, &head, &previous);
-        if (place < 0) { /* CHAIN_CHANGED */
+        if (chain_has_changed(place)) {
             continue;
         }
 
@@ -607,9 +636,10 @@ bool counter_unlink(const struct segment *segment, uint32_t index) {
 void counter_free_name_entries(const struct segment *segment, uint32_t index) {
     struct counter *counter = &segment->counters[index];
     uint32_t generation = atomic_load_explicit(&counter->generation, memory_order_relaxed);
-    /* Each part names its counter by the odd generation under which it was built, which is two
-     * below the present one: publishing the counter has added 1, and so has evicting it. */
-    uint64_t parent_id = (uint64_t)(generation - 2) << 32 | (index + 1);
+    /* Since the counter was built, publishing it has added 1 to its generation, and so has evicting
+     * it. */
+    const uint32_t built_generation = generation - 2;
+    const uint64_t parent_id = pack_parent_id(built_generation, index);
 
     /* Collect the parts that still belong to this counter. */
     uint32_t part_links[NAME_PARTS_MAX];
@@ -653,13 +683,13 @@ void counter_recover_interrupted_insert(const struct segment *segment, uint32_t 
         uint32_t tries = 0;
         do {
             place = locate_in_chain(segment, link - 1, &head, &previous);
-        } while (place < 0 && tries++ < CHAIN_TRIES);
+        } while (chain_has_changed(place) && tries++ < CHAIN_TRIES);
     }
 
     /* An entry that is linked is in the table, so finish its insertion. Otherwise free it. That
      * includes an entry whose chain is still CHAIN_CHANGED after all tries, and so counts as
      * damaged. */
-    const bool linked = place > 0; /* IN_CHAIN */
+    const bool linked = is_in_chain(place);
     uint32_t generation = atomic_load_explicit(&counter->generation, memory_order_relaxed);
     if (linked && generation % 2 != 0) {
         publish_entry(counter, &generation);

@@ -8,6 +8,9 @@
  *
  * A row (struct pace_row) is in use until the time in its `until`. Each of its words changes
  * atomically by itself, and no lock covers two of them. The words are described in layout.h.
+ *
+ * pace_row.paused is when the last pause of any stream ends. It stays set beyond that time, until
+ * a stream has recovered or the pace has let go, so that the pace still shows as delaying mail.
  */
 #include "shm/table/paces.h"
 
@@ -48,6 +51,14 @@ static void raise_and_add(_Atomic uint64_t *word, uint64_t minimum, uint64_t inc
     do {
         before = load_word(word);
     } while (!replace_word(word, before, MAX(before, minimum) + increment));
+}
+
+static void raise_word(_Atomic uint64_t *word, uint64_t minimum) {
+    raise_and_add(word, minimum, /* increment = */ 0);
+}
+
+static void increment_word(_Atomic uint64_t *word) {
+    raise_and_add(word, /* minimum = */ 0, /* increment = */ 1);
 }
 
 /* The stored form of struct pace. */
@@ -126,7 +137,7 @@ static struct pace_row *find_or_add_pace(const struct segment *segment,
 
     /* Claim the row. If another process has just taken it, that may have added the same pace. */
     const uint64_t until = clock_boot() + KEEP_MS;
-    raise_and_add(&segment->header->paces_until, until, 0);
+    raise_word(&segment->header->paces_until, until);
     if (!replace_word(&row->until, earliest_until, until)) {
         return paces_find(segment, names);
     }
@@ -143,7 +154,7 @@ static struct pace_row *find_or_add_pace(const struct segment *segment,
     store_word(&row->key, hash_text(names->name));
     store_word(&row->counter, hash_text(names->counter));
     atomic_copy_store(row->names, names, sizeof *names);
-    raise_and_add(&row->id, 0, 1);
+    increment_word(&row->id);
     return row;
 }
 
@@ -239,6 +250,21 @@ void paces_note_waiter(const struct pace_hold *hold, enum pace_use use) {
     }
 }
 
+/* Return how many messages a turn pays for in advance. That of a connection pays for its first
+ * message, unless stream.prepaid is full. */
+static unsigned messages_prepaid_by_turn(enum pace_use use, unsigned prepaid) {
+    return use == PACE_CONNECTION && prepaid < STREAM_PREPAID_MAX ? 1 : 0;
+}
+
+/* Count a message that is no probe for the other hosts, and clear pace_row.paused if that is due.
+ * @param was_paused  the stream was paused or probing before this message */
+static void count_ordinary_message(struct pace_row *row, const struct pace *pace, bool was_paused) {
+    increment_word(&row->messages);
+    if ((was_paused || pace_has_let_go(pace)) && load_word(&row->paused) <= clock_boot()) {
+        store_word(&row->paused, 0);
+    }
+}
+
 /* A turn changes the stream's word and the pace's word. Only the change of the stream's is retried.
  * If two streams race for the pace's word, the gap misses one step. */
 void paces_take_turn(const struct pace_hold *hold, enum pace_use use) {
@@ -256,8 +282,7 @@ void paces_take_turn(const struct pace_hold *hold, enum pace_use use) {
         stream = stream_read(hold->stream);
     }
 
-    /* Take a turn. That of a connection also pays for its first message, so it adds one to
-     * `prepaid`, unless that field is full. */
+    /* Take a turn. */
     union state before;
     union state after;
     struct pace_step step;
@@ -266,7 +291,7 @@ void paces_take_turn(const struct pace_hold *hold, enum pace_use use) {
         after.word = before.word = load_word(&row->state);
         step = pace_note_message(&after.pace, &stream.policy);
         stream.pause_ms = MAX(stream.pause_ms, step.pause_ms);
-        stream.prepaid += use == PACE_CONNECTION && stream.prepaid < STREAM_PREPAID_MAX;
+        stream.prepaid += messages_prepaid_by_turn(use, stream.prepaid);
     } while (!stream_write(hold->stream, &stream));
     (void)replace_word(&row->state, before.word, after.word);
 
@@ -276,16 +301,9 @@ void paces_take_turn(const struct pace_hold *hold, enum pace_use use) {
         raise_version(row);
     }
 
-    /* Count the message for the other hosts. */
-    if (stream.policy.is_paused) {
-        return; /* other hosts would take a probe for accepted mail */
-    }
-
-    raise_and_add(&row->messages, 0, 1);
-    /* Clear the note of a pause once all pauses are over, and a stream has recovered or the pace
-     * has let go. */
-    if ((was_paused || pace_has_let_go(&after.pace)) && load_word(&row->paused) <= clock_boot()) {
-        store_word(&row->paused, 0);
+    /* Other hosts would take a probe for accepted mail. */
+    if (!stream.policy.is_paused) {
+        count_ordinary_message(row, &after.pace, was_paused);
     }
 }
 
@@ -297,12 +315,12 @@ static void apply_refusal(const struct segment *segment, struct pace_row *row, c
                           struct pace_step step) {
     const uint64_t now = clock_boot();
     if (step.pause_ms > 0) {
-        raise_and_add(&row->paused, now + step.pause_ms, 0);
+        raise_word(&row->paused, now + step.pause_ms);
     }
-    raise_and_add(&row->turn, now + step.turn_ms, 0);
+    raise_word(&row->turn, now + step.turn_ms);
 
-    raise_and_add(&row->until, now + step.pause_ms + KEEP_MS, 0);
-    raise_and_add(&segment->header->paces_until, now + step.pause_ms + KEEP_MS, 0);
+    raise_word(&row->until, now + step.pause_ms + KEEP_MS);
+    raise_word(&segment->header->paces_until, now + step.pause_ms + KEEP_MS);
 
     atomic_copy_store(row->names + offsetof(struct pace_names, reply) / sizeof(uint64_t), reply,
                       CONF_REPLY_MAX + 1);
@@ -354,7 +372,7 @@ unsigned paces_note_refusal(const struct segment *segment, const struct pace_nam
 
     store_word(&row->refused, message_key);
     if (step.is_news) {
-        raise_and_add(&row->refusals, 0, 1);
+        increment_word(&row->refusals);
         raise_version(row);
     }
 
@@ -362,7 +380,9 @@ unsigned paces_note_refusal(const struct segment *segment, const struct pace_nam
                pace_strikes_in_a_row(&after.pace.rounds));
 }
 
-/* Free the streams of a pace, and clear its gap and its times. The row stays in use. */
+/* Free the streams of a pace, and clear its gap and its times. Unlike in find_or_add_pace(), the
+ * row remains that of the same pace, so its version and its counts for other hosts stay.
+ * pace_row.prepaid is only used by version 0.5.0. */
 static void end_row(const struct segment *segment, struct pace_row *row) {
     streams_free_of_pace(segment, (uint32_t)(row - segment->paces));
     store_word(&row->state, 0);
@@ -396,7 +416,7 @@ void paces_merge(const struct segment *segment, const struct pace_news *news, ui
     }
 
     const bool is_newer = news->version > load_word(&row->version);
-    raise_and_add(&row->version, news->version, 0);
+    raise_word(&row->version, news->version);
     if (is_newer && news->gap_us == 0) { /* the pace has ended on that host */
         end_row(segment, row);
         return;

@@ -21,11 +21,16 @@
 
 enum { THROTTLE_TOMBSTONE_MS = 3600000 };
 
-/** Return how long a tombstone lasts in all. If an operator has made it, `until` has the seconds
- * that were left of the throttle. */
-static inline uint64_t throttle_tombstone_ms(const struct conf_override *tombstone) {
+/** Return the seconds that were left of a throttle when an operator ended it; otherwise 0. Such a
+ * tombstone has them in `until`. */
+static inline uint64_t throttle_seconds_left_at_end(const struct conf_override *tombstone) {
     enum { LEFT_MAX_S = 366 * 86400 }; /* more is a date, of a limit that is only observed */
-    return THROTTLE_TOMBSTONE_MS + (tombstone->until <= LEFT_MAX_S ? 1000 * tombstone->until : 0);
+    return tombstone->until <= LEFT_MAX_S ? tombstone->until : 0;
+}
+
+/** Return how long a tombstone lasts in all. */
+static inline uint64_t throttle_tombstone_ms(const struct conf_override *tombstone) {
+    return THROTTLE_TOMBSTONE_MS + 1000 * throttle_seconds_left_at_end(tombstone);
 }
 
 /** Read the throttle of a counter at its present step, without names.

@@ -14,6 +14,8 @@
  *   ordinary caller refused  sets ORDINARY_WAITS, unless the word is 0
  *   priority caller served   clears PRIORITY_WAITS unless more wait; adds to the streak
  *   ordinary caller served   clears the streak and ORDINARY_WAITS
+ *   priority caller leaves   clears PRIORITY_WAITS unless more wait
+ *   ordinary caller leaves   clears the streak and ORDINARY_WAITS, if it has the turn
  *
  * The state_after_...() functions compute the next state from the word and the coarse clock, and
  * store nothing. Loops of compare-and-swap store it.
@@ -156,11 +158,25 @@ static uint32_t state_after_acquire(uint32_t word, bool listed, bool more_are_wa
     return state_after_ordinary_acquire(word);
 }
 
+/* Other callers of the same kind that still wait set the cleared bits again at their next try. */
+static uint32_t bits_cleared_by_withdrawal(bool listed, bool more_are_waiting) {
+    if (!listed) {
+        return STREAK_FULL | ORDINARY_WAITS;
+    }
+    return more_are_waiting ? 0 : PRIORITY_WAITS;
+}
+
+static uint32_t binding_in_state(uint32_t word) {
+    return word % FAIRNESS_BINDINGS;
+}
+
+static uint32_t state_with_binding(uint32_t word, uint32_t binding) {
+    return word - binding_in_state(word) + binding;
+}
+
 /* ---- storing it ---- */
 
-/* Replace the state *word by `next`, unless they are equal. The loops below have no body,
- * because they only repeat this call, with `next` computed from the new *word, until it succeeds
- * or there is nothing left to change.
+/* Replace the state *word by `next`, unless they are equal.
  * @return false: the state has changed meanwhile, and *word is the new one */
 static bool swap_priority_state(struct counter *counter, uint32_t *word, uint32_t next) {
     return next == *word ||
@@ -170,38 +186,46 @@ static bool swap_priority_state(struct counter *counter, uint32_t *word, uint32_
 
 /* An ordinary caller leaves a state of 0 alone, so that acquires stay on their fast path. */
 void priority_note_refused(struct counter *counter, bool listed) {
-    for (uint32_t word = priority_load_state(counter);
-         (listed || word != 0) &&
-         !swap_priority_state(counter, &word, state_after_refusal(word, listed));) {
+    uint32_t word = priority_load_state(counter);
+    while (listed || word != 0) {
+        const uint32_t next = state_after_refusal(word, listed);
+        if (swap_priority_state(counter, &word, next)) {
+            return;
+        }
     }
 }
 
-/* Other callers of the same kind that still wait set the cleared bits again at their next try. An
- * ordinary caller has something to take back only while it has the turn. */
+/* An ordinary caller has something to take back only while it has the turn. */
 void priority_withdraw_waiter(struct counter *counter, bool listed, bool more_are_waiting) {
-    const uint32_t cleared_bits = !listed            ? STREAK_FULL | ORDINARY_WAITS
-                                  : more_are_waiting ? 0
-                                                     : PRIORITY_WAITS;
-    for (uint32_t word = priority_load_state(counter);
-         (listed || is_turn_of_ordinary_callers(word)) &&
-         !swap_priority_state(counter, &word, word & ~cleared_bits);) {
+    const uint32_t cleared_bits = bits_cleared_by_withdrawal(listed, more_are_waiting);
+    uint32_t word = priority_load_state(counter);
+    while (listed || is_turn_of_ordinary_callers(word)) {
+        if (swap_priority_state(counter, &word, word & ~cleared_bits)) {
+            return;
+        }
     }
 }
 
 void priority_note_served(struct counter *counter, bool listed, bool more_are_waiting) {
-    for (uint32_t word = priority_load_state(counter); !swap_priority_state(
-             counter, &word, state_after_acquire(word, listed, more_are_waiting));) {
+    uint32_t word = priority_load_state(counter);
+    for (;;) {
+        const uint32_t next = state_after_acquire(word, listed, more_are_waiting);
+        if (swap_priority_state(counter, &word, next)) {
+            return;
+        }
     }
 }
 
 uint32_t priority_last_served_binding(const struct counter *counter) {
-    return priority_load_state(counter) % FAIRNESS_BINDINGS;
+    return binding_in_state(priority_load_state(counter));
 }
 
-/* Replace the lowest field. A state of 0 stays 0, so that acquires stay on their fast path. */
+/* A state of 0 stays 0, so that acquires stay on their fast path. */
 void priority_set_last_served_binding(struct counter *counter, uint32_t binding) {
-    for (uint32_t word = priority_load_state(counter);
-         word != 0 &&
-         !swap_priority_state(counter, &word, word - word % FAIRNESS_BINDINGS + binding);) {
+    uint32_t word = priority_load_state(counter);
+    while (word != 0) {
+        if (swap_priority_state(counter, &word, state_with_binding(word, binding))) {
+            return;
+        }
     }
 }

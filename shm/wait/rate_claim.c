@@ -8,7 +8,15 @@
  * owns the claim as long as the counter has that very word.
  *
  * A message has a main claim on the rate limit that it waits for, and can have extra claims
- * (rate_claim.also) on its other rate limits.
+ * (rate_claim.also) on its other rate limits. The main claim has these states:
+ *
+ *   unused   counter == NULL           after rate_claim_end()
+ *   waiting  word == 0, before `due`   after begin_claim(), or postpone_claim()
+ *   due      word == 0, from `due` on  the next refusal can store it
+ *   stored   word != 0                 after store_main_claim(), unless another caller has a claim
+ *
+ * A claim is postponed if it meets that of another caller, or if it has_failed(). From `expires`
+ * on, the next refusal counts as that of a new message.
  */
 #include "shm/wait/rate_claim.h"
 
@@ -101,29 +109,37 @@ void rate_claim_end(struct rate_claim *claim) {
     claim->counter = NULL;
 }
 
-/* Make `claim` describe the message of `count` events that this counter has refused. If it
- * describes another message, or has expired, its claims end and it starts afresh.
- * @return true: it has started afresh */
+/* The message keeps all its claims, but now waits for `counter`, on which it has this extra claim.
+ * So that claim changes places with the main one, and is due from now on. */
+static void promote_extra_claim(struct rate_claim *claim, uint32_t extra, struct counter *counter,
+                                uint64_t now) {
+    const uint32_t word = claim->also[extra].word;
+    claim->also[extra] = (struct rate_claim_word){.counter = claim->counter, .word = claim->word};
+    claim->counter = counter;
+    claim->word = word;
+    claim->due = now;
+}
+
+/* End the claims of the former message, and begin to track a new one. */
+static void begin_claim(struct rate_claim *claim, struct counter *counter, uint32_t count,
+                        uint64_t now) {
+    rate_claim_end(claim);
+    *claim = (struct rate_claim){.counter = counter, .count = count, .since = now, .due = now};
+}
+
+/* Make `claim` describe the message of `count` events that this counter has refused.
+ * @return true: that is a new message */
 static bool bind_claim_to_message(struct rate_claim *claim, struct counter *counter, uint32_t count,
                                   uint64_t now) {
     const uint32_t extra = find_extra_claim(claim, counter);
     if (extra < RATE_EXTRA_CLAIMS_MAX) {
-        /* The message keeps all its claims, but now waits for another one of those limits. So that
-         * claim changes places with the main one. */
-        const uint32_t word = claim->also[extra].word;
-        claim->also[extra] =
-            (struct rate_claim_word){.counter = claim->counter, .word = claim->word};
-        claim->counter = counter;
-        claim->word = word;
-        claim->due = now;
+        promote_extra_claim(claim, extra, counter, now);
     }
 
     if (claim->counter == counter && claim->count == count && now < claim->expires) {
         return false;
     }
-
-    rate_claim_end(claim);
-    *claim = (struct rate_claim){.counter = counter, .count = count, .since = now, .due = now};
+    begin_claim(claim, counter, count, now);
     return true;
 }
 
@@ -162,12 +178,17 @@ void rate_claim_on_further_counter(struct rate_claim *claim, struct counter *cou
         .word = make_or_renew_claim(counter, claim->also[extra].word, claim->count)};
 }
 
+/* Make room for the caller's claim if that of another caller has lapsed. */
+static void clear_lapsed_claim(struct counter *counter, const struct rate_claim *claim) {
+    (void)rate_claim_capacity_of_others(counter, claim);
+}
+
 void rate_claim_immediately(struct rate_claim *claim, struct counter *counter, uint32_t count) {
     const uint64_t now = clock_boot();
     (void)bind_claim_to_message(claim, counter, count, now);
     claim->expires = now + RATE_CLAIM_MS;
 
-    (void)rate_claim_capacity_of_others(counter, claim); /* clears a lapsed claim */
+    clear_lapsed_claim(counter, claim);
     store_main_claim(claim);
 }
 
@@ -183,6 +204,13 @@ static void postpone_claim(struct rate_claim *claim, uint64_t window_ms, uint64_
     claim->due = MAX(next_due, claim->due);
 }
 
+/* It takes one window to get the share from other nodes, and one until it is free here. A claim can
+ * still fail, because another node can have one, too, and because callers of an earlier version
+ * ignore claims. */
+static bool has_failed(const struct rate_claim *claim, uint64_t window_ms, uint64_t now) {
+    return now > claim->due + FAILED_AFTER_WINDOWS * window_ms + RATE_CLAIM_MS;
+}
+
 void rate_claim_on_refusal(struct rate_claim *claim, struct counter *counter, uint32_t count,
                            uint64_t pause_ms, uint64_t window_ms, uint64_t turnover) {
     const uint64_t now = clock_boot();
@@ -193,11 +221,7 @@ void rate_claim_on_refusal(struct rate_claim *claim, struct counter *counter, ui
     }
     claim->expires = now + wait_ms + RATE_CLAIM_MS;
 
-    /* It takes one window to get the share from other nodes, and one until it is free here. A claim
-     * can still fail, because another node can have one, too, and because callers of an earlier
-     * version ignore claims. */
-    const bool has_failed = now > claim->due + FAILED_AFTER_WINDOWS * window_ms + RATE_CLAIM_MS;
-    if (has_failed || rate_claim_capacity_of_others(counter, claim) > 0) {
+    if (has_failed(claim, window_ms, now) || rate_claim_capacity_of_others(counter, claim) > 0) {
         postpone_claim(claim, window_ms, now);
         return;
     }

@@ -37,13 +37,14 @@ struct rate_claim {
     struct rate_claim_word {
         struct counter *counter;
         uint32_t word;             /* 0: this entry is free */
-    } also[RATE_EXTRA_CLAIMS_MAX]; /* claims on its other rate limits, only while `word` is set */
+    } also[RATE_EXTRA_CLAIMS_MAX]; /* on its other rate limits; made only while `word` is set */
 };
 
 /** Return how much of a rate limit is claimed. This writes nothing. */
 uint32_t rate_claim_capacity(const struct counter *counter);
 
-/** Return how much of a rate limit is claimed, unless the claim is `claim`. */
+/** Return how much of a rate limit is claimed, unless the claim is `claim`. This also clears
+ * another caller's claim that has lapsed. */
 uint32_t rate_claim_capacity_of_others(struct counter *counter, const struct rate_claim *claim);
 
 /**

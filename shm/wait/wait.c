@@ -58,11 +58,26 @@ static uint32_t waiter_round_number(uint32_t value) {
     return value / ROUND_UNIT % ROUNDS;
 }
 
+static uint32_t step_number(uint32_t value) {
+    return value / STEP_UNIT;
+}
+
+static uint32_t advance_step(uint32_t value) {
+    return value + STEP_UNIT;
+}
+
+/* A carry from the round goes into the step. */
+static uint32_t advance_round(uint32_t value) {
+    return value + ROUND_UNIT;
+}
+
 /* Compare only the steps, by setting all lower bits in both words. The difference is signed,
  * because the steps wrap. */
 bool wait_slot_was_released_since(uint32_t before, uint32_t now) {
     return (int32_t)((now | (STEP_UNIT - 1)) - (before | (STEP_UNIT - 1))) > 0;
 }
+
+enum { THIS_ROUND = 0, NEXT_ROUND = 1 };
 
 /* Return the futex bit of waiters that have their turn so many rounds after the one in `value`. */
 static uint32_t futex_bit_for_round(uint32_t value, uint32_t rounds) {
@@ -73,6 +88,12 @@ static uint32_t futex_bit_for_round(uint32_t value, uint32_t rounds) {
 static bool was_served_in_earlier_round(const struct counter *counter, uint32_t value,
                                         const struct wait_pass *pass) {
     return pass->counter == counter && pass->round != waiter_round_number(value);
+}
+
+/* Return in how many rounds a new waiter has its turn. */
+static uint32_t rounds_until_turn(const struct counter *counter, uint32_t value,
+                                  const struct wait_pass *pass) {
+    return was_served_in_earlier_round(counter, value, pass) ? THIS_ROUND : NEXT_ROUND;
 }
 
 /* Return CLOCK_MONOTONIC in quarters of a millisecond. */
@@ -87,6 +108,18 @@ static struct timespec to_timespec(uint64_t quarters) {
     return (struct timespec){.tv_sec = (time_t)(quarters / QUARTERS_PER_S),
                              .tv_nsec =
                                  (long)(quarters % QUARTERS_PER_S) * NS_PER_MS / QUARTERS_PER_MS};
+}
+
+/* counter.retry_at has the last 16 bits of a time in quarters of a millisecond, or NO_RETRY. */
+enum { NO_RETRY = 0 };
+
+static uint16_t encode_retry_time(uint16_t time) {
+    return time != NO_RETRY ? time : 1;
+}
+
+/* Return how long after `from` the time `to` is; negative: it is earlier. The times may wrap. */
+static int16_t retry_time_difference(uint16_t to, uint16_t from) {
+    return (int16_t)(to - from);
 }
 
 uint32_t wait_register(struct counter *counter, uint32_t flag) {
@@ -114,19 +147,20 @@ void wait_cancel_claim_of_next_slot(struct counter *counter, uint32_t since) {
 static void leave_slot_for_nonblocking_caller(struct counter *counter, const struct wait_turn *turn,
                                               uint32_t value) {
     uint16_t retry_at = atomic_load_explicit(&counter->retry_at, memory_order_relaxed);
-    if (retry_at == 0) {
+    if (retry_at == NO_RETRY) {
         return;
     }
 
     const uint64_t now = now_in_quarter_ms();
     const uint32_t releases = (value - turn->first) / STEP_UNIT;
     const uint64_t between_releases = (now - turn->since) / (releases != 0 ? releases : 1);
-    /* counter.retry_at has only the last 16 bits of a time, so take the signed difference. */
-    const int16_t until_retry = (int16_t)(retry_at - (uint16_t)now);
+    const int16_t until_retry = retry_time_difference(retry_at, (uint16_t)now);
+    if (until_retry <= 0 || (uint64_t)until_retry > between_releases) {
+        return;
+    }
 
     /* Only the waiter that clears the announcement pauses. relaxed: this decides nothing else */
-    if (until_retry > 0 && (uint64_t)until_retry <= between_releases &&
-        atomic_compare_exchange_strong_explicit(&counter->retry_at, &retry_at, 0,
+    if (atomic_compare_exchange_strong_explicit(&counter->retry_at, &retry_at, NO_RETRY,
                                                 memory_order_relaxed, memory_order_relaxed)) {
         const struct timespec pause = to_timespec((uint64_t)until_retry + 1);
         (void)nanosleep(&pause, NULL);
@@ -138,11 +172,10 @@ bool wait_sleep(struct counter *counter, uint32_t *value, const struct wait_pass
     const uint64_t now = now_in_quarter_ms();
     const struct timespec deadline = to_timespec(now + timeout_ms * QUARTERS_PER_MS);
 
-    /* The turn is fixed at the first sleep: this round for a thread that was served in an earlier
-     * one, and otherwise the next. So the negation is the number of rounds to wait, 0 or 1. */
+    /* The turn is fixed at the first sleep. */
     if (turn->bit == 0) {
         *turn = (struct wait_turn){
-            .bit = futex_bit_for_round(*value, !was_served_in_earlier_round(counter, *value, pass)),
+            .bit = futex_bit_for_round(*value, rounds_until_turn(counter, *value, pass)),
             .first = *value,
             .since = now};
     }
@@ -153,13 +186,16 @@ bool wait_sleep(struct counter *counter, uint32_t *value, const struct wait_pass
     const bool woken = futex(&counter->wait, FUTEX_WAIT_BITSET, *value, &deadline, bit) == 0;
     const bool chosen = owner != NULL && fairness_remove_waiter(owner);
 
-    /* A wake-up that is meant for one chosen waiter also reaches others with the same futex bit,
-     * and these must ignore it. So the sleep counts as a wake-up if this waiter was chosen, or if
-     * it was woken and nobody in particular was meant. relaxed: affects only the order of waiters
-     */
+    /* relaxed: affects only the order of waiters */
     const uint32_t after = atomic_load_explicit(&counter->wait, memory_order_relaxed);
-    if (!chosen && (!woken || fairness_wakeup_is_targeted(counter, after / STEP_UNIT))) {
-        return false;
+    if (!chosen) {
+        if (!woken) {
+            return false;
+        }
+        /* A wake-up for one chosen waiter also reaches others with the same futex bit. */
+        if (fairness_wakeup_is_targeted(counter, step_number(after))) {
+            return false;
+        }
     }
 
     *value = after; /* other releases may have woken other waiters during this sleep */
@@ -172,9 +208,19 @@ static bool next_slot_is_for_queue(uint32_t value) {
     return (value & QUEUE_FLAGS) == QUEUE_FLAGS;
 }
 
+/* Return the word that clear_wake_flags() stores in place of `value`. */
+static uint32_t word_after_wakeup(uint32_t value, uint32_t flags, uint32_t kept_for_queue) {
+    const uint32_t cleared = next_slot_is_for_queue(value) ? flags & ~kept_for_queue : flags;
+    const uint32_t next = advance_step(value & ~cleared);
+
+    /* Rounds count turns of sleepers, so if only queues wait, each release starts a round. */
+    return value & WAIT_SLEEPERS ? next : advance_round(next);
+}
+
 /* Clear these flags of the futex, and advance its step. This changes nothing if none is set.
  * @param kept_for_queue  the flags that stay set if the slot is for a queue
- * @return the word before. If it had the flags, the caller must do the wake-ups */
+ * @return the word before. The caller owes a wake-up for each flag that it has cleared: for
+ *         WAIT_SLEEPERS wake_waiter_if_any(), and for the others wake_queues_and_bridge() */
 static uint32_t clear_wake_flags(struct counter *counter, uint32_t flags, uint32_t kept_for_queue) {
     /* seq_cst, here and below: after the caller's release or the removal of a claim, and before the
      * sleeper's next read of it */
@@ -184,14 +230,7 @@ static uint32_t clear_wake_flags(struct counter *counter, uint32_t flags, uint32
         if ((value & flags) == 0) {
             break;
         }
-
-        /* The next word differs in all three fields:
-         *   flags  `flags` are cleared, except kept_for_queue if the slot is for a queue
-         *   step   advances by one
-         *   round  advances by one if no thread sleeps. Rounds count turns of sleepers, so if only
-         *          queues wait, each release starts a round */
-        next = (value & ~(next_slot_is_for_queue(value) ? flags & ~kept_for_queue : flags)) +
-               STEP_UNIT + (value & WAIT_SLEEPERS ? 0 : ROUND_UNIT);
+        next = word_after_wakeup(value, flags, kept_for_queue);
     } while (!atomic_compare_exchange_weak_explicit(&counter->wait, &value, next,
                                                     memory_order_seq_cst, memory_order_seq_cst));
     return value;
@@ -201,7 +240,7 @@ static uint32_t clear_wake_flags(struct counter *counter, uint32_t flags, uint32
  * @param value  the word before its flags were cleared
  * @return false: there is no sleeper */
 static bool wake_next_waiter(struct counter *counter, uint32_t value) {
-    uint32_t next_round_bit = futex_bit_for_round(value, /* rounds = */ 1);
+    uint32_t next_round_bit = futex_bit_for_round(value, NEXT_ROUND);
     fairness_unmark_targeted_wakeup(counter);
     if (futex(&counter->wait, FUTEX_WAKE_BITSET, 1, NULL, ~next_round_bit) > 0) {
         return true;
@@ -213,27 +252,45 @@ static bool wake_next_waiter(struct counter *counter, uint32_t value) {
     return futex(&counter->wait, FUTEX_WAKE_BITSET, 1, NULL, next_round_bit) > 0;
 }
 
-/* Wake a waiter of the binding that has its turn.
- * @return true: the slot is assigned, because a sleeper was woken, or because a waiter was chosen
- *         while priority applies; false: none was chosen, or it is awake already without priority
- */
-static bool wake_next_binding(const struct segment *segment, struct counter *counter,
-                              enum priority_turn turn) {
+enum binding_wakeup {
+    NOBODY_CHOSEN,
+    CHOSEN_WAS_AWAKE, /* a waiter was chosen, but the futex had no sleeper with its bit */
+    CHOSEN_WAS_WOKEN,
+};
+
+/* Choose a waiter of the binding that has its turn, and wake it. */
+static enum binding_wakeup wake_next_binding(const struct segment *segment, struct counter *counter,
+                                             enum priority_turn turn) {
     bool wrapped = false;
     const uint32_t bit = fairness_choose_waiter(segment, counter, turn, &wrapped);
     if (bit == 0) {
-        return false;
+        return NOBODY_CHOSEN;
     }
 
     /* One more step, so that the waiter does not fall asleep after the wake-up. release: if that
      * keeps it awake, it sees that its wait entry is gone. */
     const uint32_t increment = STEP_UNIT + (wrapped ? ROUND_UNIT : 0);
-    fairness_mark_targeted_wakeup(
-        counter,
-        (atomic_fetch_add_explicit(&counter->wait, increment, memory_order_release) + increment) /
-            STEP_UNIT);
-    return futex(&counter->wait, FUTEX_WAKE_BITSET, INT_MAX, NULL, bit) > 0 ||
-           turn != PRIORITY_ANYBODY;
+    const uint32_t before =
+        atomic_fetch_add_explicit(&counter->wait, increment, memory_order_release);
+    fairness_mark_targeted_wakeup(counter, step_number(before + increment));
+
+    const long woken = futex(&counter->wait, FUTEX_WAKE_BITSET, INT_MAX, NULL, bit);
+    return woken > 0 ? CHOSEN_WAS_WOKEN : CHOSEN_WAS_AWAKE;
+}
+
+/* Wake a waiter by binding, or else by round. @return true: the free slot is for a waiter now */
+static bool assign_slot_to_waiter(const struct segment *segment, struct counter *counter,
+                                  enum priority_turn turn, uint32_t value) {
+    const enum binding_wakeup wakeup = wake_next_binding(segment, counter, turn);
+    if (wakeup == CHOSEN_WAS_WOKEN) {
+        return true;
+    }
+
+    /* The rounds ignore priority. So while it applies, only a chosen waiter gets the slot. */
+    if (turn != PRIORITY_ANYBODY) {
+        return wakeup == CHOSEN_WAS_AWAKE;
+    }
+    return wake_next_waiter(counter, value);
 }
 
 /* Wake one sleeper, and claim the free slot for it. If there is none, remove the claim again.
@@ -246,10 +303,7 @@ static void wake_waiter_if_any(const struct segment *segment, struct counter *co
         /* Claim the slot first, because the waiter can run at once. */
         wait_claim_slot_for_waiter(counter);
 
-        /* Wake by binding. If that wakes nobody, wake by round, but only without priority, which
-         * the rounds ignore. */
-        if (wake_next_binding(segment, counter, turn) ||
-            (turn == PRIORITY_ANYBODY && wake_next_waiter(counter, value))) {
+        if (assign_slot_to_waiter(segment, counter, turn, value)) {
             return;
         }
 
@@ -328,11 +382,22 @@ enum {
     CLAIM_MS = 150, /* longer than REAP_EVERY_MS, so that a queue tries again in time */
 };
 
-void wait_claim_slot_for_waiter(struct counter *counter) {
-    uint32_t until = ((uint32_t)clock_coarse() + CLAIM_MS) << CLAIM_TIME_SHIFT;
+static uint32_t encode_claim_end(uint32_t end_ms) {
+    const uint32_t until = end_ms << CLAIM_TIME_SHIFT;
     /* If the time happens to be 0, which means no claim, use the next millisecond. */
-    atomic_store_explicit(&counter->yield, until != 0 ? until : 1 << CLAIM_TIME_SHIFT,
-                          memory_order_relaxed);
+    return until != 0 ? until : 1 << CLAIM_TIME_SHIFT;
+}
+
+/* If more than CLAIM_MS seems to be left, the claim has ended, or is so old that the clock has
+ * wrapped. */
+static bool claim_is_running(uint32_t until, uint32_t now_ms) {
+    const uint32_t left_ms = (until - (now_ms << CLAIM_TIME_SHIFT)) >> CLAIM_TIME_SHIFT;
+    return left_ms != 0 && left_ms <= CLAIM_MS;
+}
+
+void wait_claim_slot_for_waiter(struct counter *counter) {
+    const uint32_t until = encode_claim_end((uint32_t)clock_coarse() + CLAIM_MS);
+    atomic_store_explicit(&counter->yield, until, memory_order_relaxed);
 }
 
 void wait_end_and_wake_next(const struct segment *segment, struct counter *counter, uint32_t value,
@@ -353,12 +418,12 @@ void wait_end_and_wake_next(const struct segment *segment, struct counter *count
 
 COLD bool wait_free_slot_is_claimed(struct counter *counter) {
     uint32_t until = wait_slot_claim_expiry(counter);
-
-    /* If more than CLAIM_MS seems to be left, the claim has ended, or is so old that the clock has
-     * wrapped. */
-    uint32_t left_ms = (until - ((uint32_t)clock_coarse() << CLAIM_TIME_SHIFT)) >> CLAIM_TIME_SHIFT;
-    if (until == 0 || (left_ms != 0 && left_ms <= CLAIM_MS)) {
-        return until != 0; /* no claim, or one that is still running */
+    const uint32_t now_ms = (uint32_t)clock_coarse();
+    if (until == 0) {
+        return false;
+    }
+    if (claim_is_running(until, now_ms)) {
+        return true;
     }
 
     /* Remove the expired claim. If this fails, there is a new one, which the next acquire sees. */
@@ -386,6 +451,29 @@ bool wait_may_bypass_waiters(const struct counter *counter, struct wait_pass *pa
     return true;
 }
 
+/* Note a refusal, and set pass->pause to the time since the last one at this counter. A pause of 0
+ * is unknown, so a measured one is at least 1. */
+static void measure_pause(struct wait_pass *pass, const struct counter *counter, uint64_t now) {
+    if (pass->refused != counter) {
+        pass->pause = 0;
+    } else if (pass->tried != 0) {
+        const uint64_t rounding = now == pass->tried ? 1 : 0;
+        pass->pause = now - pass->tried + rounding;
+    }
+    pass->refused = counter;
+    pass->tried = now;
+}
+
+/* Of several callers that announce a retry, the one that comes first is kept. */
+static bool replaces_announcement(uint16_t retry_at, uint16_t announced, uint16_t now) {
+    if (announced == NO_RETRY) {
+        return true;
+    }
+
+    const bool has_passed = retry_time_difference(announced, now) <= 0;
+    return has_passed || retry_time_difference(retry_at, announced) < 0;
+}
+
 void wait_announce_retry(struct counter *counter, struct wait_pass *pass) {
     enum { PAUSE_MAX = 4000 * QUARTERS_PER_MS };
 
@@ -394,29 +482,17 @@ void wait_announce_retry(struct counter *counter, struct wait_pass *pass) {
         return;
     }
 
-    /* The caller's next pause is assumed to be as long as its last one. 0 means that this is
-     * unknown, so a measured pause is at least 1. */
+    /* The caller's next pause is assumed to be as long as its last one. */
     const uint64_t now = now_in_quarter_ms();
-    if (pass->refused != counter) {
-        pass->pause = 0;
-    } else if (pass->tried != 0) {
-        pass->pause = now - pass->tried + (now == pass->tried);
-    }
-    pass->refused = counter;
-    pass->tried = now;
-
+    measure_pause(pass, counter, now);
     if (pass->pause == 0 || pass->pause > PAUSE_MAX) {
         return;
     }
 
-    /* If there are several such callers, keep the one that comes first. So store this time if none
-     * is announced, if the announced one has passed, or if this one is earlier. Only 16 bits of a
-     * time are stored, and 0 means none. */
     const uint16_t announced = atomic_load_explicit(&counter->retry_at, memory_order_relaxed);
     const uint16_t retry_at = (uint16_t)(now + pass->pause);
-    if (announced == 0 || (int16_t)(announced - (uint16_t)now) <= 0 ||
-        (int16_t)(retry_at - announced) < 0) {
-        atomic_store_explicit(&counter->retry_at, retry_at != 0 ? retry_at : 1,
+    if (replaces_announcement(retry_at, announced, (uint16_t)now)) {
+        atomic_store_explicit(&counter->retry_at, encode_retry_time(retry_at),
                               memory_order_relaxed);
     }
 }
