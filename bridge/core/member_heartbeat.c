@@ -157,30 +157,42 @@ static bool needs_no_record(const struct core *core, uint64_t now, const struct 
     return in_use <= (in_session ? counter->base_share : counter->reserve);
 }
 
+/* What decides which records the outgoing heartbeat gets. */
+struct record_choice {
+    bool in_session;
+    bool is_join;    /* it gets all records */
+    bool is_regular; /* it also gets changes that are not urgent */
+};
+
+/* Rule 5: create a record at the base share, so that a report can be compared with later grants.
+ * The segment does not need it, because it changes nothing there. */
+static void create_record_at_base_share(const struct core *core, struct counter *counter) {
+    counter->record = RECORD_HERE;
+    counter->grant = core->persistent.grant_floor;
+}
+
 /* Add the record of a watched counter to the outgoing heartbeat, if the coordinator needs it. */
 static void add_record_if_needed(struct core *core, uint64_t now, struct counter *counter,
-                                 bool in_session, bool is_join, bool is_regular) {
+                                 const struct record_choice *choice) {
     const bool is_open = counter->limit.slots > 0 || local_limit_rises(core, counter);
     const bool has_shortage = counter->wants > local_usable_slots(core, now, counter) && is_open;
 
-    if (needs_no_record(core, now, counter, has_shortage, in_session)) {
+    if (needs_no_record(core, now, counter, has_shortage, choice->in_session)) {
         counter->sent_in = 0;
         counter->reported_shortage = false;
         return;
     }
-    if (!is_join && counter->unread && counter->record == RECORD_NONE) {
+    if (!choice->is_join && counter->unread && counter->record == RECORD_NONE) {
         return; /* at its base share, and not read yet */
     }
 
-    if (in_session && counter->record == RECORD_NONE && !counter->applying) {
-        /* Rule 5: create a record at the base share, so that the report can be compared with later
-         * grants. The segment does not need it, because it changes nothing there. */
-        counter->record = RECORD_HERE;
-        counter->grant = core->persistent.grant_floor;
+    if (choice->in_session && counter->record == RECORD_NONE && !counter->applying) {
+        create_record_at_base_share(core, counter);
     }
 
     struct core_record record = build_counter_record(core, now, counter);
-    if (is_join || record_must_be_sent(core, now, counter, &record, has_shortage, is_regular)) {
+    if (choice->is_join ||
+        record_must_be_sent(core, now, counter, &record, has_shortage, choice->is_regular)) {
         core->out.record[core->out.heartbeat.records++] = counter->last = record;
         counter->sent_in = core->out.heartbeat.sequence;
         counter->reported_shortage = has_shortage;
@@ -189,17 +201,18 @@ static void add_record_if_needed(struct core *core, uint64_t now, struct counter
 
 /* Rules 31 and 32: a join lists all records, and any other heartbeat only those that are due. */
 static void fill_heartbeat_records(struct core *core, uint64_t now, bool in_session) {
-    const bool is_join = core->out.heartbeat.join != CORE_JOIN_NO;
-    const bool is_regular = now >= core->member.regular_due;
+    const struct record_choice choice = {.in_session = in_session,
+                                         .is_join = core->out.heartbeat.join != CORE_JOIN_NO,
+                                         .is_regular = now >= core->member.regular_due};
 
-    if (is_regular) {
+    if (choice.is_regular) {
         core->member.regular_due = now + core->timers.heartbeat;
     }
 
     core->out.heartbeat.records = 0;
     for (uint32_t i = 0; i < core->watched_count; i++) {
         struct counter *counter = &core->counter[core->watched[i]];
-        add_record_if_needed(core, now, counter, in_session, is_join, is_regular);
+        add_record_if_needed(core, now, counter, &choice);
     }
 
     core->out.heartbeat.record = core->out.record;
@@ -282,6 +295,8 @@ static void fill_heartbeat(struct core *core, uint64_t now, enum core_join join)
     quarantine_get_ages(core, now, core->quota.quarantine_age);
 
     if (core->holds && core->change.foreign.epoch == 0) {
+        /* These steps read `join`, `sequence` and `omits` from the heartbeat. The report of quotas
+         * overwrites `omits`, and makes all records due, so it must come in the middle. */
         heartbeat->all_rates = join != CORE_JOIN_NO && final_join_reports_all_quotas(core);
         report_all_quotas(core, now);
         fill_heartbeat_records(core, now, core_in_session(core, now));
@@ -327,6 +342,23 @@ static bool others_need_heartbeat(const struct core *core, uint64_t now) {
            now >= core->member.heartbeat_sent + core->timers.heartbeat;
 }
 
+/* A join without a session ends the old one, so that no late acknowledgement can prolong it. */
+static void forget_expired_session(struct core *core) {
+    if (core->persistent.session.number != 0) {
+        core->persistent.session.number = 0;
+        core->persistent_dirty = true;
+    }
+}
+
+/* Remember the first heartbeat that says that this node leaves, to await its acknowledgement. */
+static void note_first_leaving_heartbeat(struct core *core) {
+    if (core->member.leaving && core->member.leave_sequence == 0) {
+        core->member.leave_sequence = core->out.heartbeat.sequence;
+        core->member.left = !core->holds; /* without shares, it needs no acknowledgement */
+    }
+}
+
+/* @return true if core->out.heartbeat is a new heartbeat, even one that others do not need */
 bool heartbeat_if_due(struct core *core, uint64_t now) {
     /* A heartbeat that is still in the queue must not be overwritten. */
     if (now < core->member.heartbeat_due || core->out.queued[CORE_SEND_HEARTBEAT]) {
@@ -348,11 +380,7 @@ bool heartbeat_if_due(struct core *core, uint64_t now) {
         if (!request_scan_if_needed(core)) {
             return false;
         }
-        if (core->persistent.session.number != 0) {
-            /* This join ends the session, so no late acknowledgement may prolong it. */
-            core->persistent.session.number = 0;
-            core->persistent_dirty = true;
-        }
+        forget_expired_session(core);
     }
 
     fill_heartbeat(core, now, join);
@@ -366,9 +394,6 @@ bool heartbeat_if_due(struct core *core, uint64_t now) {
         core->stats.heartbeats++;
     }
 
-    if (core->member.leaving && core->member.leave_sequence == 0) {
-        core->member.leave_sequence = core->out.heartbeat.sequence;
-        core->member.left = !core->holds; /* without shares, it needs no acknowledgement */
-    }
+    note_first_leaving_heartbeat(core);
     return true;
 }

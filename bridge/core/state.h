@@ -37,11 +37,12 @@ enum {
 };
 
 enum {
-    NO_CAP = INT32_MAX,      /* in place of a maximum number of slots: there is none */
-    LIMIT_UNREPORTED = -1,   /* in account_entry.limit: the member has not reported the counter */
-    ACKED_HEARTBEAT_BIT = 1, /* in core_part.processed: the heartbeat that `ack` names */
-    AT_ONCE = 0,             /* a deadline that has always passed */
-    NOT_FOUND = -1,          /* in place of an index */
+    NO_CAP = INT32_MAX,        /* in place of a maximum number of slots: there is none */
+    LIMIT_UNREPORTED = -1,     /* in account_entry.limit: the member has not reported the counter */
+    GRANT_LIMIT_COMMITTED = 0, /* in place of a grant limit: the committed limit applies */
+    ACKED_HEARTBEAT_BIT = 1,   /* in core_part.processed: the heartbeat that `ack` names */
+    AT_ONCE = 0,               /* a deadline that has always passed */
+    NOT_FOUND = -1,            /* in place of an index */
 };
 
 /** An *optional count* is a number of slots that may be missing. It is stored as the number plus
@@ -175,10 +176,11 @@ struct account {
     uint8_t asks;        /* how often it was due to ask the members for their records */
     uint64_t ask_due;    /* when to ask members for their records; CORE_NEVER: all have reported */
     int32_t unaccounted; /* the most slots that members can hold from which nothing was heard */
-    /* The part of `unaccounted` that was added for reserves that may be lent. */
-    int32_t unaccounted_raised;
+    /* What the last join has added to `unaccounted`, so that it covers the reserves of the other
+     * unknown members. The next join of an unknown member takes that back. */
+    int32_t unaccounted_top_up;
     int32_t offline_bound; /* optional count: what offline members hold, by the inherited note */
-    int32_t grant_limit;   /* the limit that grants name; 0: the committed one */
+    int32_t grant_limit;   /* the limit that grants name, or GRANT_LIMIT_COMMITTED */
     int32_t announced;     /* all members with a session know of a grant limit that is so high */
     /* From then on, members that have not confirmed what they must return get no acknowledgements;
      * CORE_NEVER: no reserve is recalled. */

@@ -8,6 +8,14 @@
  * statement.h shows. A taker first counts the whole number, and in the end only its equal
  * *part*. Meanwhile the difference is `hidden` from the core, so that the coordinator's account
  * sees the parts. In a set of takers, bit i stands for taker[i].
+ *
+ * With `before` for what the taker had counted, `count` is the larger of that and the stated
+ * number:
+ *
+ *     stage               its counter has  the core sees, which is `count` - `hidden`
+ *     STORING, ANNOUNCED  count            the larger of `before` and its part
+ *     DIVIDED             count            its part
+ *     DONE                its part         its part
  */
 #include "bridge/core/statement.h"
 
@@ -252,11 +260,9 @@ static bool is_share_holding_taker(const struct statement *statement, const stru
 }
 
 /* Return true if each taker has reported its part. Before that, what one taker ceases to report
- * would be granted to a member that is no taker. This creates the account if there is none. */
-static bool all_takers_reported_part(const struct statement *statement, struct core *core,
-                                     uint64_t now) {
-    const struct account *account = account_find_or_create(core, now, statement->key);
-
+ * would be granted to a member that is no taker. */
+static bool all_takers_reported_part(const struct statement *statement, const struct core *core,
+                                     const struct account *account) {
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
         if (!is_share_holding_taker(statement, peer)) {
@@ -311,34 +317,37 @@ static bool statement_has_failed(const struct statement *statement, const struct
     return share_holders_will_change(core) || local_counter_find(core, statement->key) == NULL;
 }
 
-int32_t statement_tick(struct statement *statement, struct core *core, uint64_t now) {
-    if (!statement_is_in_progress(statement)) {
-        return 0;
-    }
-    if (statement_has_failed(statement, core, now)) {
-        end_statement(statement, STATEMENT_FAILED, now);
-        return 0;
-    }
-
-    /* Only the coordinator can see that all parts are covered. The others learn it from messages.
-     */
-    const bool account_covers_parts = core_is_coordinator(core, now) &&
-                                      statement_awaited_member(statement) == 0 &&
-                                      all_takers_reported_part(statement, core, now);
-    if (account_covers_parts) {
-        statement->covered = true;
-    }
-    if (statement->stage == STATEMENT_ANNOUNCED && statement->covered) {
-        statement->stage = STATEMENT_DIVIDED;
-        statement->hidden = statement->count - statement->part;
-        return 0;
-    }
-    if (statement->stage != STATEMENT_DIVIDED) {
-        return 0;
+/* Only the coordinator can see that the account covers all parts. The others learn it from
+ * messages. The coordinator creates the account for this, if there is none.
+ * @return true if this node is the coordinator, and the account covers them now */
+static bool check_coverage(struct statement *statement, struct core *core, uint64_t now) {
+    if (!core_is_coordinator(core, now) || statement_awaited_member(statement) != 0) {
+        return false;
     }
 
-    /* The coordinator is done first, and the others follow when they hear of that. */
-    if (statement->done == 0) {
+    const struct account *account = account_find_or_create(core, now, statement->key);
+    if (!all_takers_reported_part(statement, core, account)) {
+        return false;
+    }
+    statement->covered = true;
+    return true;
+}
+
+static void divide_statement(struct statement *statement) {
+    statement->stage = STATEMENT_DIVIDED;
+    statement->hidden = statement->count - statement->part;
+}
+
+/* The coordinator is done first, and the others follow when they hear of that. */
+static bool coordinator_is_done(const struct statement *statement) {
+    return statement->done != 0;
+}
+
+/* End a statement in the stage DIVIDED, if the coordinator's step is done.
+ * @return as statement_tick() */
+static int32_t finish_divided_statement(struct statement *statement, struct core *core,
+                                        uint64_t now, bool account_covers_parts) {
+    if (!coordinator_is_done(statement)) {
         if (!account_covers_parts) {
             return 0;
         }
@@ -350,4 +359,24 @@ int32_t statement_tick(struct statement *statement, struct core *core, uint64_t 
     statement->done |= taker_bit(statement, core->self);
     end_statement(statement, STATEMENT_DONE, now);
     return statement->count - statement->part;
+}
+
+int32_t statement_tick(struct statement *statement, struct core *core, uint64_t now) {
+    if (!statement_is_in_progress(statement)) {
+        return 0;
+    }
+    if (statement_has_failed(statement, core, now)) {
+        end_statement(statement, STATEMENT_FAILED, now);
+        return 0;
+    }
+
+    const bool account_covers_parts = check_coverage(statement, core, now);
+    if (statement->stage == STATEMENT_ANNOUNCED && statement->covered) {
+        divide_statement(statement);
+        return 0;
+    }
+    if (statement->stage == STATEMENT_DIVIDED) {
+        return finish_divided_statement(statement, core, now, account_covers_parts);
+    }
+    return 0;
 }

@@ -21,8 +21,7 @@
  * counts for one more window.
  *
  * While a member is down, no configuration can be committed, but shares can already be parts of
- * a pending limit. That limit is then the account's *grant limit*; 0 stands for the committed
- * one.
+ * a pending limit. That limit is then the account's *grant limit*.
  *
  * "Rule N" refers to docs/internals/protocol-rules.md.
  */
@@ -57,7 +56,22 @@ bool core_uses_pending_higher_limit(const struct core *core) {
     return false;
 }
 
-/* ---- the grant limit: the limit of which shares are a part ---- */
+/* ---- the grant limit: the limit of which shares are a part ----
+ *
+ * A grant limit is of one of three kinds:
+ *
+ *     committed  GRANT_LIMIT_COMMITTED, or equal to the limit just after the commit of a raise
+ *     higher     a raise is allocated before its commit (rule 47)
+ *     lower      members lend each other their shares of a pending lower limit (rule 50)
+ *
+ * It begins as account_next_grant_limit(), the *next limit*, and follows that in each division:
+ *
+ *     from       to            when
+ *     any        a higher one  at once; also if a join reveals it. The increase is `unaccounted`
+ *     higher     next limit    the members hold no more than the next limit allows
+ *     lower      next limit    no member can have borrowed slots any more
+ *     committed  next limit    at once
+ */
 
 /* Rule 50: return true if the members can lend each other their shares of a lower limit, which
  * requires that all live members have proposed it. */
@@ -81,7 +95,7 @@ int32_t account_next_grant_limit(const struct core *core, const struct counter *
     if (lends_under_lower_limit(core, counter) || limit_rises_before_commit(core, counter)) {
         return counter->pending.slots;
     }
-    return 0;
+    return GRANT_LIMIT_COMMITTED;
 }
 
 int32_t account_base_share(const struct core *core, const struct account *account,
@@ -262,10 +276,21 @@ void account_reclaim_lent_reserve(struct core *core, struct account *account,
     }
 }
 
-/* ---- rate limits: events count even if no member reports them ----
+/* ---- `unaccounted`: the bound on all that no entry of an account has ----
  *
- * `unaccounted` must not shrink while it may stand for events that no entry has. The predicates
- * below ask about different things:
+ * Invariant: `unaccounted` and the `outstanding` of all entries add up to at least what the cluster
+ * can hold of the counter. So `unaccounted` covers these things, without keeping them apart:
+ *
+ *     what                                added by                     until
+ *     slots of unknown members            account_find_or_create()     they join, or are gone
+ *     the increase of a grant limit       account_raise_grant_limit()  the same
+ *     reserves that may be lent           a join, as a *top-up*        the next join
+ *     events of former members            a commit                     they leave the window
+ *     events that no member has reported  creation, or a commit        the same, or a report
+ *
+ * It falls in two places. A join moves that member's slots to its entry (coordinator/joins.c), and
+ * account_lower_unaccounted() cuts it to what missing members can still have. For a rate limit,
+ * that must wait while it may stand for unreported events. These predicates decide that:
  *
  *     usage_may_predate_segment()  a member: can it have forgotten its own events?
  *     account_may_miss_usage()     the time: can events from before the election still count?
@@ -369,7 +394,7 @@ static bool must_keep_unaccounted(const struct core *core, uint64_t now,
 /* Rule 48: return true if the account has a higher grant limit, and no unknown member can have a
  * part of it, because all of them were gone before this leadership. */
 static bool all_unknown_members_are_gone(const struct core *core, const struct account *account) {
-    if (account->grant_limit <= account->counter->limit.slots) {
+    if (!account_has_higher_grant_limit(account)) {
         return false;
     }
 
@@ -381,33 +406,43 @@ static bool all_unknown_members_are_gone(const struct core *core, const struct a
     return true;
 }
 
-/* Rule 13: once all members have joined or are gone, `unaccounted` shrinks to the reserves of the
- * unknown ones. Of a quota, it also keeps what offline and former members can have sent. */
-static void lower_unaccounted_slots(const struct core *core, uint64_t now,
-                                    struct account *account) {
+/* Return the most that no entry has, once all members have joined or are gone: the reserves of the
+ * unknown ones. Of a quota, it is also what offline and former members can have sent. */
+static int64_t most_held_by_missing_members(const struct core *core, uint64_t now,
+                                            const struct account *account) {
+    const int64_t reserves =
+        account_reserves_of_unknown_members(core, account->counter, /* pending = */ false);
+    const int32_t offline_usage = offline_usage_bound(core, now, account);
+    const struct counter *counter = account->counter;
+    const int32_t limit = core_max(counter->limit.slots, account_next_grant_limit(core, counter));
+
+    return MAX(reserves, offline_usage) + quarantine_usage_bound(core, now, counter, limit);
+}
+
+/* Cut `unaccounted` to a bound that includes the reserves of all unknown members. Whether or not
+ * that lowers it, what remains is final, so a later join has no top-up to take back. */
+static void settle_unaccounted(struct account *account, int64_t bound) {
+    if (account->unaccounted >= bound) {
+        account->unaccounted = (int32_t)bound;
+    }
+    account->unaccounted_top_up = 0;
+}
+
+/* Rule 13: `unaccounted` shrinks once all members have joined or are gone. */
+static void account_lower_unaccounted(const struct core *core, uint64_t now,
+                                      struct account *account) {
     const bool awaits_members =
         !coordinator_knows_all_members(core) && !all_unknown_members_are_gone(core, account);
     if (awaits_members || must_keep_unaccounted(core, now, account)) {
         return;
     }
 
-    const int64_t reserves =
-        account_reserves_of_unknown_members(core, account->counter, /* pending = */ false);
-    const int32_t offline_usage = offline_usage_bound(core, now, account);
-    const struct counter *counter = account->counter;
-    const int32_t limit = core_max(counter->limit.slots, account_next_grant_limit(core, counter));
-    const int64_t bound =
-        MAX(reserves, offline_usage) + quarantine_usage_bound(core, now, counter, limit);
-
-    if (account->unaccounted >= bound) {
-        account->unaccounted = (int32_t)bound;
-    }
-    account->unaccounted_raised = 0;
+    settle_unaccounted(account, most_held_by_missing_members(core, now, account));
 }
 
 void accounts_shrink_unaccounted(struct core *core, uint64_t now) {
     for (uint32_t i = 0; i < core->lead.accounts; i++) {
-        lower_unaccounted_slots(core, now, &core->lead.account[i]);
+        account_lower_unaccounted(core, now, &core->lead.account[i]);
         account_mark_dirty(core, &core->lead.account[i]);
     }
 }
@@ -431,18 +466,45 @@ static bool members_may_have_borrowed_slots(const struct core *core,
     return false;
 }
 
-/* Rule 47: an account keeps a higher grant limit until the members hold no more than the next one
- * allows. Rule 50: it keeps a lower one until the borrowed slots are back. */
-static void choose_grant_limit(const struct core *core, uint64_t now, struct account *account,
-                               int32_t committed_limit, bool fits_next_limit) {
-    const int32_t next_limit = members_may_have_borrowed_slots(core, account)
-                                   ? account->grant_limit
-                                   : account_next_grant_limit(core, account->counter);
+enum grant_limit_step {
+    GRANT_LIMIT_RISES,   /* to a next limit above both itself and the committed limit */
+    GRANT_LIMIT_FOLLOWS, /* it becomes the next limit, which allows no more than before or than the
+                            committed one */
+    GRANT_LIMIT_WAITS,   /* it stays higher, until the members fit the next limit (rule 47) */
+};
 
+static enum grant_limit_step choose_grant_limit_step(const struct account *account,
+                                                     int32_t committed_limit, int32_t next_limit,
+                                                     bool fits_next_limit) {
     if (next_limit > core_max(account->grant_limit, committed_limit)) {
+        return GRANT_LIMIT_RISES;
+    }
+
+    const bool is_higher = account->grant_limit > committed_limit;
+    if (is_higher && !fits_next_limit) {
+        return GRANT_LIMIT_WAITS;
+    }
+    return GRANT_LIMIT_FOLLOWS;
+}
+
+/* Rule 50: a lower grant limit stays until the borrowed slots are back. */
+static int32_t next_limit_after_loans(const struct core *core, const struct account *account) {
+    if (members_may_have_borrowed_slots(core, account)) {
+        return account->grant_limit;
+    }
+    return account_next_grant_limit(core, account->counter);
+}
+
+static void move_grant_limit(const struct core *core, uint64_t now, struct account *account,
+                             int32_t committed_limit, bool fits_next_limit) {
+    const int32_t next_limit = next_limit_after_loans(core, account);
+    const enum grant_limit_step step =
+        choose_grant_limit_step(account, committed_limit, next_limit, fits_next_limit);
+
+    if (step == GRANT_LIMIT_RISES) {
         account_raise_grant_limit(account, next_limit);
-        lower_unaccounted_slots(core, now, account);
-    } else if (fits_next_limit || account->grant_limit <= committed_limit) {
+        account_lower_unaccounted(core, now, account);
+    } else if (step == GRANT_LIMIT_FOLLOWS) {
         account->grant_limit = next_limit;
     }
 }
@@ -464,16 +526,25 @@ void account_set_grant_limit(struct core *core, uint64_t now, struct account *ac
                              bool fits_next_limit) {
     const int32_t committed_limit = account->counter->limit.slots;
 
-    choose_grant_limit(core, now, account, committed_limit, fits_next_limit);
+    move_grant_limit(core, now, account, committed_limit, fits_next_limit);
     update_announced_limit(core, now, account);
     if (account->grant_limit > committed_limit) {
         core->change.raised_at = now;
     }
 }
 
-/* Return what members without a session are known to have sent of a quota. Unknown members have
- * no usage in their entries. `unaccounted` stands for their usage, but only if it exceeds what
- * they would hold had they sent nothing. */
+/* Return the part of `unaccounted` that stands for an unknown member which has sent nothing. */
+static int32_t slots_of_idle_unknown_member(const struct core *core, const struct peer *peer,
+                                            const struct account_entry *entry) {
+    const bool at_reserve = offline_note_covers_member(core, peer) &&
+                            (core->quota.inherited.at_base_share & peer->bit) == 0;
+
+    return at_reserve ? entry->reserve : entry->base_share;
+}
+
+/* Return what members without a session are known to have sent of a quota. The usage of unknown
+ * members is only in `unaccounted`, which also has their unused shares. So that bound shows that
+ * they have sent mail only if it exceeds those shares, and then all of it counts. */
 static int64_t usage_of_missing_members(const struct core *core, const struct account *account) {
     int64_t sent = 0;
     int64_t held_if_idle = 0;
@@ -484,9 +555,7 @@ static int64_t usage_of_missing_members(const struct core *core, const struct ac
         const struct peer *peer = &core->peer[i];
 
         if (peer_is_unknown_to_coordinator(peer)) {
-            const bool at_reserve = offline_note_covers_member(core, peer) &&
-                                    (core->quota.inherited.at_base_share & peer->bit) == 0;
-            held_if_idle += at_reserve ? entry->reserve : entry->base_share;
+            held_if_idle += slots_of_idle_unknown_member(core, peer, entry);
             any_unknown = true;
         } else if (peer->lead.state == PEER_LOST || peer->lead.state == PEER_GONE) {
             /* A member that waits for its admission counts as gone, too. */
@@ -548,7 +617,7 @@ void account_expire_usage(struct core *core, uint64_t now, struct account *accou
     }
 
     if (account->unaccounted > 0 && local_window_ms(account->counter) != 0) {
-        lower_unaccounted_slots(core, now, account);
+        account_lower_unaccounted(core, now, account);
     }
 }
 
@@ -617,6 +686,22 @@ static int32_t assume_share_of_unreported_member(const struct core *core, uint64
     return accounted;
 }
 
+/* Fill the entry of a member that holds shares, in a new account. Subtract from `unaccounted` the
+ * slots that are certainly its own. */
+static void fill_entry_of_holder(const struct core *core, uint64_t now,
+                                 const struct account *account, const struct counter *counter,
+                                 const struct peer *peer, struct account_entry *entry,
+                                 int64_t *unaccounted) {
+    entry->base_share =
+        limit_base_share_of_member(core, counter, peer->hash, /* pending = */ false);
+    entry->reserve = limit_reserve_of_member(core, counter, peer->hash, /* pending = */ false);
+    entry->peer = peer_is_unknown_to_coordinator(peer) ? NULL : peer;
+    if (entry->peer != NULL) {
+        *unaccounted -= assume_share_of_unreported_member(core, now, counter, entry);
+    }
+    entry->held = core_min(entry->outstanding, account_base_share(core, account, peer));
+}
+
 /* This cannot fail, because there is room for an account of each key. */
 struct account *account_find_or_create(struct core *core, uint64_t now, uint32_t key) {
     struct counter *counter = &core->counter[key];
@@ -647,22 +732,13 @@ struct account *account_find_or_create(struct core *core, uint64_t now, uint32_t
                                         .pending_cap = NO_CAP,
                                         .limit = LIMIT_UNREPORTED,
                                         .resend_due = CORE_NEVER};
-        if (peer->lead.state == PEER_NONE) {
-            continue;
+        if (peer->lead.state != PEER_NONE) {
+            fill_entry_of_holder(core, now, account, counter, peer, entry, &unaccounted);
         }
-
-        entry->base_share =
-            limit_base_share_of_member(core, counter, peer->hash, /* pending = */ false);
-        entry->reserve = limit_reserve_of_member(core, counter, peer->hash, /* pending = */ false);
-        entry->peer = peer_is_unknown_to_coordinator(peer) ? NULL : peer;
-        if (entry->peer != NULL) {
-            unaccounted -= assume_share_of_unreported_member(core, now, counter, entry);
-        }
-        entry->held = core_min(entry->outstanding, account_base_share(core, account, peer));
     }
 
     account->unaccounted = (int32_t)MAX(unaccounted, 0);
-    lower_unaccounted_slots(core, now, account);
+    account_lower_unaccounted(core, now, account);
     account_mark_dirty(core, account);
     return account;
 }

@@ -9,6 +9,16 @@
  * have already, and their reserves. Slots that do not divide evenly are *remainder slots*, and
  * rotate in *turns*.
  *
+ * allocate_max_min_fair() divides one level. It adds to each `target`, and leaves `extra_wanted`
+ * for distribute_remainder_slots() and even_share_of(), which must run before the next level:
+ *
+ *     level       begins from              remainder slots  also sets
+ *     priority    0                        rotate           priority_part
+ *     all demand  0, or the priority part  rotate           priority_only; then in_burst
+ *     headroom    the level before         stay unassigned
+ *     kept share  the level before         stay unassigned
+ *     reserve     the level before         stay unassigned
+ *
  * "Rule N" refers to docs/internals/protocol-rules.md.
  */
 #include "bridge/core/accounts/targets.h"
@@ -158,7 +168,7 @@ static int32_t total_demand_of(const struct demand *demand) {
 /* A member in a burst gets twice its target. Others may keep what they have, up to that much. */
 static int32_t burst_headroom_of(const struct demand *demand) {
     const struct account_entry *entry = demand->entry;
-    const int32_t bound = demand->in_burst ? NO_CAP : entry->share - entry->headroom;
+    const int32_t bound = demand->in_burst ? NO_CAP : share_without_headroom(entry);
 
     return core_min(2 * demand->target, bound);
 }
@@ -167,7 +177,7 @@ static int32_t burst_headroom_of(const struct demand *demand) {
 static int32_t share_to_keep_of(const struct demand *demand) {
     const struct account_entry *entry = demand->entry;
 
-    return core_max(entry->share - entry->headroom, core_min(entry->share, entry->reserve));
+    return core_max(share_without_headroom(entry), core_min(entry->share, entry->reserve));
 }
 
 static int32_t reserve_of(const struct demand *demand) {
@@ -178,8 +188,7 @@ static int32_t reserve_of(const struct demand *demand) {
  * workers are refused, or its demand grows into the headroom. */
 static void track_demand_burst(uint64_t now, struct demand *demand) {
     struct account_entry *entry = demand->entry;
-    const int32_t unused_headroom =
-        core_max(core_min(entry->headroom, entry->share - entry->wants), 0);
+    const int32_t unused_headroom = headroom_unused(entry);
     const bool is_refused = entry->wants > entry->in_use;
     const bool wants_headroom = unused_headroom < entry->headroom;
     const bool begins = demand->target > entry->share;
@@ -189,13 +198,18 @@ static void track_demand_burst(uint64_t now, struct demand *demand) {
         entry->burst_until = now + BURST_MS;
     }
     demand->in_burst = now < entry->burst_until;
-    entry->headroom = unused_headroom;
+    headroom_trim(entry, unused_headroom);
+}
+
+/* Rule 52: return true if `priority_wants` is the size of one overdue message, and not the demand
+ * of bindings. A member reports such a message as all that it wants beyond its usage, whereas the
+ * demand of bindings includes their usage. */
+static bool reports_overdue_message(const struct account_entry *entry) {
+    return entry->priority_wants == entry->wants - entry->in_use;
 }
 
 /* Rule 52: return the member with the largest overdue message that needs more than a quarter of
- * a rate limit at once, or NULL. A member reports such a message as priority demand that equals
- * all it wants beyond its usage. The priority demand of bindings differs from that, because it
- * includes their usage. */
+ * a rate limit at once, or NULL. */
 static struct demand *find_large_message(const struct account *account, struct table *table) {
     struct demand *found = NULL;
     int64_t size_to_beat = table->total / PRIORITY_PARTS;
@@ -204,8 +218,7 @@ static struct demand *find_large_message(const struct account *account, struct t
     for (int i = 0; is_rate_limit(account) && i < table->count; i++) {
         struct demand *demand = &table->demand[i];
         const int32_t size = demand->entry->priority_wants;
-        const bool is_one_message = size == demand->entry->wants - demand->entry->in_use;
-        if (!is_one_message || size <= core_max((int32_t)size_to_beat, 1)) {
+        if (!reports_overdue_message(demand->entry) || size <= core_max((int32_t)size_to_beat, 1)) {
             continue;
         }
         if (size <= table->total && size <= demand->max_share) {

@@ -7,15 +7,18 @@
 
 /* A member among which slots are divided. */
 struct demand {
+    /* The input, from allocate.c. */
     struct account_entry *entry;
     int32_t base_share;
-    int32_t max_share;    /* it would refuse more, or must not get more */
-    int32_t extra_wanted; /* above its target, on the level being divided */
-    int32_t target;
+    int32_t max_share; /* it would refuse more, or must not get more */
+
+    /* The results of targets.c, and its state between levels. All begin as 0. */
+    int32_t extra_wanted;    /* above its target, on the level that was divided last */
+    int32_t target;          /* the share that it should have */
     int32_t priority_part;   /* the part of the target that is for priority callers */
     bool has_remainder_slot; /* the target includes a slot that an even split has left over */
     bool priority_only;      /* `priority_part` is above what the others get, so it gets no more */
-    bool in_burst;
+    bool in_burst;           /* its demand is rising, so it gets headroom */
 };
 
 /* The working state of one division of a counter. */
@@ -35,6 +38,38 @@ static inline bool has_reported(const struct account_entry *entry) {
 static inline bool is_rate_limit(const struct account *account) {
     return local_window_ms(account->counter) != 0;
 }
+
+/* ---- headroom ----
+ *
+ * entry->headroom is the part of a share that the member got in a burst, and has not wanted since.
+ * Only these functions change it. Each division first trims it to the range from 0 to `share` -
+ * `wants`, and reads it only after that. Then it follows the share, and can be negative until the
+ * next division. */
+
+/** Return the headroom that the member's demand has not grown into. */
+static inline int32_t headroom_unused(const struct account_entry *entry) {
+    return core_max(core_min(entry->headroom, entry->share - entry->wants), 0);
+}
+
+static inline void headroom_trim(struct account_entry *entry, int32_t unused) {
+    entry->headroom = unused;
+}
+
+/** Call this before a share grows in a burst. */
+static inline void headroom_add(struct account_entry *entry, int32_t slots) {
+    entry->headroom += slots;
+}
+
+/** Call this before a share shrinks. The headroom goes first. */
+static inline void headroom_take(struct account_entry *entry, int32_t slots) {
+    entry->headroom -= slots;
+}
+
+static inline int32_t share_without_headroom(const struct account_entry *entry) {
+    return entry->share - entry->headroom;
+}
+
+/* ---- targets.c ---- */
 
 /** Put pointers to the demands into `sorted`, in the order of `before`. Equal demands keep their
  * order in the table, which is read as a ring that begins at index `start`.

@@ -10,6 +10,17 @@
  * - A scan for all counters above their reserves, which a join without a session needs. Its
  *   states are NEEDED, REQUESTED, RUNS and DONE.
  *
+ * counter->record says whether a granted share replaces the base share, and who has it:
+ *
+ *     RECORD_NONE     there is none; local_drop_record() returns to this state
+ *     RECORD_HERE     only the core has it, because it equals the base share
+ *     RECORD_REFUSED  the first share has timed out, so it is unknown whether the segment has it
+ *     RECORD_STORED   the driver has confirmed a share, or has found one at its start
+ *
+ * `last_read` is the usage at the last reading. `in_use` equals it, unless that reading may be too
+ * low: then it is an upper bound until the next one. A counter that the coordinator lists as
+ * `contended` is `unread` if it still needs its first reading. `last` is its last reported record.
+ *
  * "Rule N" refers to docs/internals/protocol-rules.md.
  */
 #include "bridge/core/internal.h"
@@ -35,10 +46,15 @@ void local_set_share(struct core *core, struct counter *counter, int32_t share, 
     core->member.applying++;
 }
 
-void local_drop_record(struct core *core, struct counter *counter) {
-    const bool may_be_in_segment = counter->record >= RECORD_REFUSED; /* or RECORD_STORED */
+static bool record_may_be_in_segment(const struct counter *counter) {
+    _Static_assert(RECORD_NONE < RECORD_REFUSED && RECORD_HERE < RECORD_REFUSED &&
+                       RECORD_STORED > RECORD_REFUSED,
+                   "the order of enum record");
+    return counter->record >= RECORD_REFUSED;
+}
 
-    if (may_be_in_segment) {
+void local_drop_record(struct core *core, struct counter *counter) {
+    if (record_may_be_in_segment(counter)) {
         if (!core_push_action(core, (struct core_action){.type = CORE_DROP_RECORD,
                                                          .share = {.key = counter->key}})) {
             return;

@@ -9,13 +9,94 @@
  *
  * A node can also learn from a message that others have committed. If it has not loaded that
  * file, the configuration is *foreign*, and the node keeps to its reserve. A node with epoch 0
- * is new, and has only a proposal. "Rule N" refers to docs/internals/protocol-rules.md.
+ * is new, and has only a proposal.
+ *
+ * The stage is in core->pending and in two flags of core->change, of which at most one is set:
+ *
+ *     stage      mark             leads to           by
+ *     none       no `pending`     proposed           replace_pending_config()
+ *     proposed   neither flag     proposed, or none  replace_pending_config()
+ *                                 promising          begin_storing_promise()
+ *                                 none               config_commit(), after a commit of others
+ *     promising  `promising`      promised           core_on_promise_stored() in entry.c
+ *                                 proposed           the same, if the driver could not store it
+ *     promised   `promised`       none               config_commit()
+ *                                 proposed           void_promise(), release_promise()
+ *
+ * Rule 25: the file of a foreign commit can replace even a promise. The proposal is then
+ * `overtaken`: until the next commit, it is as irrevocable as the promise was.
+ *
+ * "Rule N" refers to docs/internals/protocol-rules.md.
  */
 #include "bridge/core/internal.h"
 
+/* ---- the stages of a change ---- */
+
+static bool has_pending_config(const struct core *core) {
+    return core->pending.members != 0;
+}
+
+static bool pending_config_is(const struct core *core, uint64_t digest) {
+    return has_pending_config(core) && core->pending.digest == digest;
+}
+
+static bool is_promised_or_promising(const struct core *core) {
+    return core->change.promised || core->change.promising;
+}
+
+static bool pending_config_is_irrevocable(const struct core *core) {
+    return is_promised_or_promising(core) || core->change.overtaken;
+}
+
+/* Make a file the proposal, or withdraw the proposal if `result` says so.
+ *
+ * After a promise, the others count this node with the promised file, or with the one that they
+ * have committed since. That is this file. No third one may follow, as it might allow more. */
+static void replace_pending_config(struct core *core, const struct core_membership *config,
+                                   enum core_config_result result) {
+    core->change.overtaken = core->change.promised || core->change.overtaken;
+    core->change.fits = false;
+    core->change.promising = false;
+    core->change.promised = false;
+
+    if (result == CORE_CONFIG_WITHDRAWN) {
+        memset(&core->pending, 0, sizeof core->pending);
+    } else {
+        core->pending = *config;
+        core->pending.epoch = core->committed.epoch + 1;
+    }
+
+    /* Only answers to later heartbeats refer to this proposal. */
+    core->change.proposed_from = core->member.sequence + 1;
+}
+
+static void begin_storing_promise(struct core *core, uint64_t epoch) {
+    core->pending.epoch = epoch;
+    core->change.promising = true;
+}
+
+/* The promised configuration can never be committed, so another file can be loaded. */
+static void void_promise(struct core *core) {
+    core->change.promised = false;
+}
+
+/* Any commit of this node fulfils or voids its promise, and ends a foreign configuration. */
+static void release_promise(struct core *core) {
+    core->change.overtaken = false;
+    core->change.promised = false;
+    memset(&core->change.foreign, 0, sizeof core->change.foreign);
+}
+
+static void make_pending_config_committed(struct core *core, uint64_t epoch) {
+    core->committed = core->pending;
+    core->committed.epoch = epoch;
+    memset(&core->pending, 0, sizeof core->pending);
+    core->change.fits = false;
+}
+
 /* ---- the two configurations of this node ---- */
 
-static bool membership_is_valid(const struct core_membership *membership) {
+static bool config_membership_is_valid(const struct core_membership *membership) {
     if (membership->members == 0 || membership->members > CORE_MEMBERS_MAX ||
         membership->quarantined > CORE_MEMBERS_MAX) {
         return false;
@@ -34,7 +115,7 @@ static bool membership_is_valid(const struct core_membership *membership) {
 }
 
 /* Return true for a member that is no witness. */
-static bool member_holds_shares(const struct core_membership *membership, uint64_t hash) {
+static bool config_gives_shares_to(const struct core_membership *membership, uint64_t hash) {
     const struct core_member *member = core_find_member(membership, hash);
 
     return member != NULL && !member->witness;
@@ -77,8 +158,8 @@ static void fill_holders_of_both_configs(struct core *core, struct division *div
 }
 
 /* Count the nodes that are members of `a`, of `b`, or of both. */
-static uint32_t count_members_of_both_configs(const struct core_membership *a,
-                                              const struct core_membership *b) {
+static uint32_t config_count_members_of_both(const struct core_membership *a,
+                                             const struct core_membership *b) {
     uint32_t count = a->members;
 
     for (uint32_t i = 0; i < b->members; i++) {
@@ -101,8 +182,8 @@ static void update_peer_membership(const struct core *core, struct peer *peer) {
     peer->pending = pending != NULL;
     peer->absent = pending != NULL && pending->absent;
 
-    peer->holds = member_holds_shares(&core->committed, peer->hash);
-    peer->pending_holds = member_holds_shares(&core->pending, peer->hash);
+    peer->holds = config_gives_shares_to(&core->committed, peer->hash);
+    peer->pending_holds = config_gives_shares_to(&core->pending, peer->hash);
     if (!peer->committed && !peer->pending) {
         *peer = (struct peer){.hash = 0};
     }
@@ -130,7 +211,7 @@ static void add_peers_of_config(struct core *core, const struct core_membership 
 
 /* Update everything that depends on the two configurations: the peers, and the base shares and
  * reserves from which caps are computed (rule 21). */
-static void recompute_from_configs(struct core *core, uint64_t now) {
+static void config_recompute(struct core *core, uint64_t now) {
     fill_holders_of_both_configs(core, &core->slots, /* for_rates = */ false);
     fill_holders_of_both_configs(core, &core->rates, /* for_rates = */ true);
 
@@ -139,8 +220,8 @@ static void recompute_from_configs(struct core *core, uint64_t now) {
     }
     add_peers_of_config(core, &core->committed);
     add_peers_of_config(core, &core->pending);
-    core->holds = member_holds_shares(&core->committed, core->self);
-    core->pending_holds = member_holds_shares(&core->pending, core->self);
+    core->holds = config_gives_shares_to(&core->committed, core->self);
+    core->pending_holds = config_gives_shares_to(&core->pending, core->self);
 
     local_resend_records(core); /* records from earlier configurations count no more */
     for (uint32_t key = 0; key < core->keys; key++) {
@@ -162,7 +243,7 @@ void config_init_from_options(struct core *core, const struct core_options *opti
     core->change.raised_at = core->persistent.raised != 0 ? now : 0;
     core->quota.lost_state = options->lost_state;
 
-    recompute_from_configs(core, now);
+    config_recompute(core, now);
     quarantine_start(core, now);
     notes_restore(core, now, options->notes);
 }
@@ -175,15 +256,15 @@ bool config_options_are_valid(const struct core_options *options) {
         if (committed->members != 0 || pending->members == 0) {
             return false;
         }
-    } else if (!membership_is_valid(committed)) {
+    } else if (!config_membership_is_valid(committed)) {
         return false;
     }
 
     if (pending->members == 0) {
         return !options->promised;
     }
-    if (!membership_is_valid(pending) ||
-        count_members_of_both_configs(committed, pending) > CORE_MEMBERS_MAX) {
+    if (!config_membership_is_valid(pending) ||
+        config_count_members_of_both(committed, pending) > CORE_MEMBERS_MAX) {
         return false;
     }
     return !options->promised || pending->epoch > committed->epoch;
@@ -211,7 +292,7 @@ static void fall_back_to_reserve(struct core *core, uint64_t now) {
 }
 
 bool config_pending_removes(const struct core *core, uint64_t hash) {
-    return core->pending.members != 0 && !core_has_member(&core->pending, hash);
+    return has_pending_config(core) && !core_has_member(&core->pending, hash);
 }
 
 /* ---- proposals ---- */
@@ -225,23 +306,21 @@ static bool promise_is_superseded(const struct core *core, uint64_t digest) {
 
 enum core_config_result core_config_check(const struct core *core,
                                           const struct core_membership *config) {
-    if (!membership_is_valid(config)) {
+    if (!config_membership_is_valid(config)) {
         return CORE_CONFIG_BAD;
     }
-    if (core->pending.members != 0 && core->pending.digest == config->digest) {
+    if (has_pending_config(core) && core->pending.digest == config->digest) {
         return CORE_CONFIG_SAME;
     }
 
-    const bool is_irrevocable =
-        core->change.promised || core->change.promising || core->change.overtaken;
-    if (is_irrevocable && !promise_is_superseded(core, config->digest)) {
+    if (pending_config_is_irrevocable(core) && !promise_is_superseded(core, config->digest)) {
         return CORE_CONFIG_PROMISED;
     }
     if (core->committed.epoch != 0 && core->committed.digest == config->digest) {
         return core->pending.members == 0 ? CORE_CONFIG_SAME : CORE_CONFIG_WITHDRAWN;
     }
 
-    uint32_t all_members = count_members_of_both_configs(&core->committed, config);
+    uint32_t all_members = config_count_members_of_both(&core->committed, config);
     /* Without a common member, new nodes would not learn that a cluster exists, and would found
      * another one. */
     bool is_disjoint =
@@ -249,9 +328,18 @@ enum core_config_result core_config_check(const struct core *core,
     return all_members <= CORE_MEMBERS_MAX && !is_disjoint ? CORE_CONFIG_PROPOSED : CORE_CONFIG_BAD;
 }
 
-/* Call this before the caps fall. The last readings may be outdated, so count each old cap as in
- * use. */
-static void invalidate_usage_readings(struct core *core, uint64_t now) {
+/* ---- usage while the caps change ----
+ *
+ * counter->in_use is normally the last reading, `last_read`. A proposal makes readings unreliable,
+ * so config_propose() goes through these steps, in this order:
+ *
+ *     1. While the old caps apply, raise `in_use` to what workers can have taken since the reading.
+ *     2. Replace the proposal. config_recompute() decides from `in_use` which counters are watched.
+ *     3. The watched ones keep that bound until their next reading. The others drop it.
+ */
+
+/* Step 1: count each old cap as in use. */
+static void assume_caps_in_use(struct core *core, uint64_t now) {
     for (uint32_t key = 0; key < core->keys; key++) {
         struct counter *counter = &core->counter[key];
         if (counter->defined) {
@@ -260,9 +348,9 @@ static void invalidate_usage_readings(struct core *core, uint64_t now) {
     }
 }
 
-/* Call this when a proposal is replaced. Slots above its caps can still be in use from before it,
+/* Step 1, if a proposal is replaced. Slots above its caps can still be in use from before it,
  * and only the watched counters have been read since. So count the base share of the others. */
-static void invalidate_unwatched_readings(struct core *core) {
+static void assume_unwatched_base_shares_in_use(struct core *core) {
     for (uint32_t key = 0; key < core->keys; key++) {
         struct counter *counter = &core->counter[key];
         const int32_t may_be_in_use = counter->watch == 0 ? counter->base_share : 0;
@@ -271,8 +359,8 @@ static void invalidate_unwatched_readings(struct core *core) {
     }
 }
 
-/* Ask for new readings of the watched counters. The others return to their last readings, because
- * they are read again before they are reported. */
+/* Step 3: ask for new readings of the watched counters. The others return to their last readings,
+ * because they are read again before they are reported. */
 static void reread_watched_counters(struct core *core) {
     for (uint32_t key = 0; key < core->keys; key++) {
         struct counter *counter = &core->counter[key];
@@ -288,16 +376,46 @@ static void reread_watched_counters(struct core *core) {
  *
  * The coordinator counts this node with what the old proposal allows, and others may have the rest.
  * So first store that as the share. Then no cap rises when the proposal is replaced.
+ *
+ * change.shares_frozen says that this has succeeded. It also makes the node ignore grants, until
+ * config_propose() clears it, or core_tick() if no proposal follows. If a counter cannot be frozen,
+ * the shares that were stored before it stay; they are only the caps that applied anyway.
  */
 
 /* Return true if this node can store its lowered caps as shares, and so keep its session. */
 static bool can_freeze_shares(const struct core *core, uint64_t now) {
     /* If an earlier bridge made the proposal, it may have reported counters that this one does not
      * watch. */
-    if (core->pending.members == 0 || core->change.proposed_from == 0) {
+    if (!has_pending_config(core) || core->change.proposed_from == 0) {
         return false;
     }
     return core->member.applying == 0 && core_in_session(core, now);
+}
+
+/* Store the cap of a counter as its share, if the proposal has lowered it. If that is not possible,
+ * clear change.shares_frozen. */
+static void freeze_share(struct core *core, uint64_t now, struct counter *counter) {
+    const int32_t cap = local_slot_cap(core, now, counter);
+    if (cap >= counter->share) {
+        return;
+    }
+
+    /* Workers can use all of a stored share. So storing it would lift the restriction that rule 42
+     * puts on a rate limit with unknown events. */
+    const bool can_store = local_usable_slots(core, now, counter) == cap;
+    core->change.shares_frozen = can_store;
+    if (can_store) {
+        local_set_share(core, counter, cap, local_last_grant(core, counter), /* assumed = */ 0);
+    }
+}
+
+/* Freeze the watched counters, up to the first that fails.
+ * @return true if all are frozen */
+static bool freeze_watched_shares(struct core *core, uint64_t now) {
+    for (uint32_t i = 0; core->change.shares_frozen && i < core->watched_count; i++) {
+        freeze_share(core, now, &core->counter[core->watched[i]]);
+    }
+    return core->change.shares_frozen;
 }
 
 /* Rule 21: before a proposal is replaced, each cap that it has lowered becomes the share. If that
@@ -308,29 +426,31 @@ void core_config_freeze_shares(struct core *core, uint64_t now,
     const bool replaces = result == CORE_CONFIG_PROPOSED || result == CORE_CONFIG_WITHDRAWN;
 
     core->change.shares_frozen = replaces && can_freeze_shares(core, now);
-    for (uint32_t i = 0; core->change.shares_frozen && i < core->watched_count; i++) {
-        struct counter *counter = &core->counter[core->watched[i]];
-        const int32_t cap = local_slot_cap(core, now, counter);
-        if (cap >= counter->share) {
-            continue;
-        }
-
-        /* Workers can use all of a stored share. So storing it would lift the restriction that
-         * rule 42 puts on a rate limit with unknown events. */
-        core->change.shares_frozen = local_usable_slots(core, now, counter) == cap;
-        if (core->change.shares_frozen) {
-            local_set_share(core, counter, cap, local_last_grant(core, counter), /* assumed = */ 0);
-        }
-    }
-
-    if (core->change.shares_frozen) {
-        invalidate_usage_readings(core, now); /* while the caps are those of the old proposal */
+    const bool all_frozen = freeze_watched_shares(core, now);
+    if (all_frozen) {
+        assume_caps_in_use(core, now); /* while the caps are those of the old proposal */
     }
 }
 
 /* Return true if core_config_freeze_shares() has stored all shares. */
 static bool shares_are_frozen(const struct core *core, uint64_t now) {
     return core->change.shares_frozen && core->member.applying == 0 && core_in_session(core, now);
+}
+
+/* Leave the present caps safely: end the session unless the shares are frozen, and count what can
+ * be in use under those caps (step 1). core_config_freeze_shares() has counted the frozen ones. */
+static void leave_present_caps(struct core *core, uint64_t now) {
+    if (!shares_are_frozen(core, now)) {
+        if (has_pending_config(core)) {
+            fall_back_to_reserve(core, now); /* the cap of this node may rise */
+        }
+        assume_caps_in_use(core, now);
+    }
+    core->change.shares_frozen = false;
+
+    if (has_pending_config(core)) {
+        assume_unwatched_base_shares_in_use(core);
+    }
 }
 
 /* Rule 21: replacing or withdrawing a proposal must not raise a cap, because others may have got
@@ -344,35 +464,10 @@ enum core_config_result config_propose(struct core *core, uint64_t now,
         return result;
     }
 
-    if (!shares_are_frozen(core, now)) {
-        if (core->pending.members != 0) {
-            fall_back_to_reserve(core, now); /* the cap of this node may rise */
-        }
-        invalidate_usage_readings(core, now);
-    }
-    core->change.shares_frozen = false;
-    if (core->pending.members != 0) {
-        invalidate_unwatched_readings(core);
-    }
-
-    /* After a promise, the others count this node with the promised file, or with the one that they
-     * have committed since. That is this file. No third one may follow, as it might allow more. */
-    core->change.overtaken = core->change.promised || core->change.overtaken;
-    core->change.fits = false;
-    core->change.promising = false;
-    core->change.promised = false;
-
-    if (result == CORE_CONFIG_WITHDRAWN) {
-        memset(&core->pending, 0, sizeof core->pending);
-    } else {
-        core->pending = *config;
-        core->pending.epoch = core->committed.epoch + 1;
-    }
-
-    /* Only answers to later heartbeats refer to this proposal. */
-    core->change.proposed_from = core->member.sequence + 1;
+    leave_present_caps(core, now);
+    replace_pending_config(core, config, result);
     core->member.scan = SCAN_NEEDED; /* earlier readings may be too low */
-    recompute_from_configs(core, now);
+    config_recompute(core, now);
     reread_watched_counters(core);
     schedule_heartbeat_soon(core, now);
     return result;
@@ -400,11 +495,10 @@ static bool give_up_rate_limit_shares(struct core *core) {
 }
 
 void config_promise(struct core *core, uint64_t epoch, uint64_t digest) {
-    if (core->change.promised || core->change.promising) {
+    if (is_promised_or_promising(core)) {
         return;
     }
-    if (core->pending.members == 0 || core->pending.digest != digest ||
-        epoch <= core->committed.epoch) {
+    if (!pending_config_is(core, digest) || epoch <= core->committed.epoch) {
         return;
     }
 
@@ -416,8 +510,7 @@ void config_promise(struct core *core, uint64_t epoch, uint64_t digest) {
     if (core_push_action(core, (struct core_action){
                                    .type = CORE_PROMISE,
                                    .commit = {.epoch = epoch, .digest = digest, .member = true}})) {
-        core->pending.epoch = epoch;
-        core->change.promising = true;
+        begin_storing_promise(core, epoch);
     }
 }
 
@@ -433,8 +526,16 @@ void config_note_raise_before_commit(struct core *core, uint64_t now, uint64_t d
 
 /* ---- commits ---- */
 
-/* Let the driver commit a configuration, which fulfils or voids any promise. Rule 27: a commit ends
- * all declarations of death, so that a dead member can return as a new node.
+/* Rule 27: a commit ends all declarations of death, so that a dead member can return as a new node.
+ */
+static void forget_declarations_of_death(struct core *core) {
+    for (int i = 0; i < core->peers; i++) {
+        core->peer[i].vouched_dead = false;
+        core->peer[i].vouch_until = 0;
+    }
+}
+
+/* Let the driver commit a configuration.
  * @return false if that is not possible now */
 static bool request_commit_from_driver(struct core *core, uint64_t epoch,
                                        const struct core_membership *config) {
@@ -447,13 +548,8 @@ static bool request_commit_from_driver(struct core *core, uint64_t epoch,
         return false;
     }
 
-    core->change.overtaken = false;
-    core->change.promised = false;
-    memset(&core->change.foreign, 0, sizeof core->change.foreign);
-    for (int i = 0; i < core->peers; i++) {
-        core->peer[i].vouched_dead = false;
-        core->peer[i].vouch_until = 0;
-    }
+    release_promise(core);
+    forget_declarations_of_death(core);
     return true;
 }
 
@@ -476,13 +572,27 @@ static void drop_records_of_changed_limits(struct core *core) {
     }
 }
 
+/* Forget the higher limits that were used before the commit, and the members that were named as
+ * gone for their sake (rule 48). */
+static void forget_raise_before_commit(struct core *core, uint64_t now) {
+    config_note_raise_before_commit(core, now, /* digest = */ 0);
+    core->member.gone_before = 0;
+    core->member.gone = 0;
+}
+
+static void commit_limits_of_counters(struct core *core) {
+    for (uint32_t key = 0; key < core->keys; key++) {
+        core->counter[key].limit = core->counter[key].pending;
+    }
+}
+
 /* Rule 24: a member that holds no shares in the new configuration ends its session. */
 bool config_commit(struct core *core, uint64_t now, uint64_t epoch) {
     if (core->member.applying != 0 || core->change.promising) {
         return false; /* others will repeat it */
     }
 
-    if (!member_holds_shares(&core->pending, core->self)) {
+    if (!config_gives_shares_to(&core->pending, core->self)) {
         /* The next configuration may bring this node back, and then counts it without a session.
          * Store that first, because the bridge can be killed after any action. */
         end_session(core, now);
@@ -497,17 +607,10 @@ bool config_commit(struct core *core, uint64_t now, uint64_t epoch) {
     notes_forget_leaving_holders(core);
     notes_reset_for_new_epoch(core);
 
-    core->committed = core->pending;
-    core->committed.epoch = epoch;
-    memset(&core->pending, 0, sizeof core->pending);
-    core->change.fits = false;
-    config_note_raise_before_commit(core, now, /* digest = */ 0);
-    core->member.gone_before = 0;
-    core->member.gone = 0;
-    for (uint32_t key = 0; key < core->keys; key++) {
-        core->counter[key].limit = core->counter[key].pending;
-    }
-    recompute_from_configs(core, now);
+    make_pending_config_committed(core, epoch);
+    forget_raise_before_commit(core, now);
+    commit_limits_of_counters(core);
+    config_recompute(core, now);
 
     core->member.scan = SCAN_NEEDED; /* the last one has omitted what is within the old reserves */
     reset_leave_acknowledgement(core); /* rule 55: the new epoch needs its report */
@@ -544,7 +647,7 @@ static void adopt_later_epoch(struct core *core, uint64_t now, uint64_t epoch) {
     }
 
     core->committed.epoch = epoch;
-    core->pending.epoch = core->pending.members != 0 ? epoch + 1 : 0;
+    core->pending.epoch = has_pending_config(core) ? epoch + 1 : 0;
     quarantine_start(core, now);
     notes_reset_for_new_epoch(core);
     local_resend_records(core);
@@ -556,9 +659,9 @@ static void give_up_founding_cluster(struct core *core, uint64_t now, uint64_t f
     coordinator_step_down(core);
 
     /* A promise to found a cluster is void if a member has committed something else. That member
-     * did not promise it, so it was never committed. Another file can be loaded. */
+     * did not promise it, so it was never committed. */
     if (core->change.promised && epoch >= core->pending.epoch) {
-        core->change.promised = false;
+        void_promise(core);
         record_foreign_commit(core, now, from, epoch, digest);
     }
 }
@@ -576,7 +679,7 @@ void config_accept_peer_commit(struct core *core, uint64_t now, uint64_t from, u
     const bool is_promised = core->change.promised && epoch == core->pending.epoch;
     const bool is_removed = !core_has_member(&core->pending, core->self);
 
-    if (core->pending.members != 0 && core->pending.digest == digest) {
+    if (pending_config_is(core, digest)) {
         if (!is_promised && !proven && !is_removed) {
             return;
         }
@@ -602,7 +705,7 @@ struct core_config_state core_config_state(const struct core *core) {
         .promised = core->change.promised ? core->pending.epoch : 0,
         .overtaken = core->change.overtaken,
         .fits = core->change.fits,
-        .raised = core->pending.members != 0 && core->persistent.raised == core->pending.digest,
+        .raised = has_pending_config(core) && core->persistent.raised == core->pending.digest,
         .foreign = core->change.foreign.epoch,
         .foreign_digest = core->change.foreign.digest,
     };

@@ -81,19 +81,33 @@ static void fill_unconfirmed_grants(struct core *core, uint64_t now, const struc
     }
 }
 
-/* Fill a member's part with its acknowledgement, and with its admission or its grants.
- * @return false if the message has nothing for this member */
+/* Rule 39: a borrower that is late in returning a reserve gets no acknowledgement, so that its
+ * session expires before the lender regains that reserve. The mark lasts for one message. */
+static void withhold_ack_if_held_back(struct peer *peer) {
+    if (peer->lead.held_back && !peer->lead.admit) {
+        peer->lead.ack = 0;
+    }
+    peer->lead.held_back = false;
+}
+
+static bool admission_is_due(const struct peer *peer) {
+    return peer->lead.ack != 0 && peer->lead.admit;
+}
+
+static void clear_due_answers(struct peer *peer) {
+    peer->lead.sessionless_ack = 0;
+    peer->lead.ack = 0;
+    peer->lead.admit = false;
+}
+
+/* Fill a member's part with the first of these that is due: an admission, an acknowledgement with
+ * any grants, only grants, or an answer without a session.
+ * @return false if the message has no part for this member; what is due to it then stays due */
 static bool fill_part_for_member(struct core *core, uint64_t now, struct peer *peer,
                                  struct core_part *part, uint32_t *grants_used) {
     const uint32_t first_grant = *grants_used;
 
-    /* Rule 39: a borrower that is late in returning a reserve gets no acknowledgement, so that its
-     * session expires before the lender regains that reserve. */
-    if (peer->lead.held_back && !peer->lead.admit) {
-        peer->lead.ack = 0;
-    }
-    peer->lead.held_back = false; /* until schedule_resend_of_grants() finds that again */
-
+    withhold_ack_if_held_back(peer);
     *part =
         (struct core_part){.to = peer->hash,
                            .boot = peer->lead.boot,
@@ -101,7 +115,7 @@ static bool fill_part_for_member(struct core *core, uint64_t now, struct peer *p
                            .processed = peer->lead.processed,
                            .session = {.term = core->election.term, .number = peer->lead.session},
                            .grant = &core->out.grant[first_grant]};
-    if (peer->lead.ack != 0 && peer->lead.admit) {
+    if (admission_is_due(peer)) {
         if (!fill_grants_of_admission(core, peer, part, grants_used)) {
             *grants_used = first_grant; /* the member joins again */
             return false;
@@ -124,9 +138,7 @@ static bool fill_part_for_member(struct core *core, uint64_t now, struct peer *p
         part->session = (struct core_session){.number = 0};
     }
 
-    peer->lead.sessionless_ack = 0;
-    peer->lead.ack = 0;
-    peer->lead.admit = false;
+    clear_due_answers(peer);
     return true;
 }
 
@@ -152,11 +164,15 @@ static void fill_parts(struct core *core, uint64_t now) {
 
 /* ---- the part of the message for all members ---- */
 
+static bool is_unreported(const struct account_entry *entry) {
+    return entry->limit < 0; /* LIMIT_UNREPORTED */
+}
+
 /* Return true if a live member has not reported the counter since its account was made. */
 static bool some_member_has_not_reported(const struct core *core, const struct account *account) {
     for (int i = 0; i < core->peers; i++) {
         const struct account_entry *entry = &account->entry[i];
-        if (entry->peer != NULL && entry->peer->lead.state == PEER_LIVE && entry->limit < 0) {
+        if (entry->peer != NULL && entry->peer->lead.state == PEER_LIVE && is_unreported(entry)) {
             return true;
         }
     }
@@ -204,8 +220,9 @@ static void schedule_resend_of_grants(struct core *core, uint64_t now, struct ac
 }
 
 /* Rule 33: list all contended counters from time to time, and in between only those whose records
- * are missing. A whole list also carries the numbers of the offline note. */
-static void list_contended_counters(struct core *core, uint64_t now) {
+ * are missing. A whole list also carries the numbers of the offline note. The same pass over the
+ * accounts schedules the grants that must be sent again. */
+static void list_contended_and_schedule_resends(struct core *core, uint64_t now) {
     struct core_allocation *message = &core->out.allocation;
 
     message->whole = now >= core->lead.whole_due;
@@ -317,6 +334,16 @@ static bool broadcast_is_due(const struct core *core, uint64_t now) {
     return now >= core->lead.broadcast_due || now >= core->lead.whole_due;
 }
 
+/* Name the proposal on which all members agree, with its epoch in `agreed`. Otherwise `agreed`
+ * stays 0, and the digest names the proposal whose higher limits are in use, if any. */
+static void announce_proposal(struct core *core, uint64_t now) {
+    core->out.allocation.agreed_digest = core->persistent.raised;
+    if (!core->lead.minority && peers_all_propose_pending_config(core, now)) {
+        core->out.allocation.agreed = core->pending.epoch;
+        core->out.allocation.agreed_digest = core->pending.digest;
+    }
+}
+
 bool broadcast_if_due(struct core *core, uint64_t now) {
     if (!broadcast_is_due(core, now)) {
         return false;
@@ -337,15 +364,12 @@ bool broadcast_if_due(struct core *core, uint64_t now) {
         .starts_known = !core->lead.minority && update_quota_usage_known(core, now),
         .part = core->out.part};
 
-    /* While `agreed` is 0, this digest names the proposal whose higher limits are in use. */
-    core->out.allocation.agreed_digest = core->persistent.raised;
-    if (!core->lead.minority && peers_all_propose_pending_config(core, now)) {
-        core->out.allocation.agreed = core->pending.epoch;
-        core->out.allocation.agreed_digest = core->pending.digest;
-    }
+    announce_proposal(core, now);
 
+    /* Each step needs the one before: the list has numbers only for a published note, and the pass
+     * for resends marks the members that are `held_back`. */
     offline_publish_note(core, now);
-    list_contended_counters(core, now);
+    list_contended_and_schedule_resends(core, now);
     fill_parts(core, now);
 
     core->lead.broadcast_next = next_rate_limited_send_time(core, core->lead.broadcast_next, now);

@@ -4,11 +4,19 @@
  * (config/change.c). All members must have promised that configuration, and each account must show
  * that they fit its limits.
  *
- * The commit then carries the accounts over. A connection limit that changes starts again from the
- * new base shares, so its account is dropped. Members keep their shares of a limit that only rises,
- * and of a rate limit, whose events still count; if a rate limit changes, they keep at most their
- * new base shares (rule 43). Those accounts stay, and count each member with what the commit gives
- * it. "Rule N" refers to docs/internals/protocol-rules.md.
+ * What an account must show, and what the commit then does to it, depends on its limit:
+ *
+ *     limit                          it fits if                        its account is
+ *     connections, unchanged         the kept shares fit               left alone
+ *     connections, only rises        the kept shares fit               carried over
+ *     connections, changes           nobody exceeds a new base share   dropped
+ *     rate, changes to unlimited     they fit, or nobody gets more     dropped
+ *     rate, otherwise                they fit, or nobody gets more     carried over
+ *
+ * A limit *changes* if it falls, is divided differently or switches its `enforce`. The counter of a
+ * dropped account starts again from the new base shares. Otherwise members keep their shares.
+ *
+ * "Rule N" refers to docs/internals/protocol-rules.md.
  */
 #include "bridge/core/internal.h"
 
@@ -72,19 +80,10 @@ static bool commit_raises_share(const struct core *core, const struct account *a
     return any;
 }
 
-/* Return true if all members fit the new limit according to this account. */
-static bool account_fits_new_limit(const struct core *core, const struct account *account) {
-    const struct counter *counter = account->counter;
-
-    /* Rule 43: a commit does not wait for events to leave the window, if it gives nobody more. */
-    if (local_window_ms(counter) != 0) {
-        return kept_shares_fit_new_limit(core, account) || !commit_raises_share(core, account);
-    }
-    if (!local_limit_changes(core, counter)) {
-        return kept_shares_fit_new_limit(core, account);
-    }
-
-    /* The counter starts again from its new base shares, so nobody may hold more than that. */
+/* Return true if no member holds more than its new base share, unless it is gone or will only
+ * observe the limit. */
+static bool members_fit_new_base_shares(const struct core *core, const struct account *account,
+                                        const struct counter *counter) {
     for (int i = 0; i < core->peers; i++) {
         const struct account_entry *entry = &account->entry[i];
         const struct peer *peer = entry->peer;
@@ -99,6 +98,20 @@ static bool account_fits_new_limit(const struct core *core, const struct account
         }
     }
     return true;
+}
+
+/* Return true if all members fit the new limit according to this account. */
+static bool account_fits_new_limit(const struct core *core, const struct account *account) {
+    const struct counter *counter = account->counter;
+
+    /* Rule 43: a commit does not wait for events to leave the window, if it gives nobody more. */
+    if (local_window_ms(counter) != 0) {
+        return kept_shares_fit_new_limit(core, account) || !commit_raises_share(core, account);
+    }
+    if (local_limit_changes(core, counter)) {
+        return members_fit_new_base_shares(core, account, counter);
+    }
+    return kept_shares_fit_new_limit(core, account);
 }
 
 /* Return true if a member is ready for the commit. Rule 26: the proposal of a new node is enough,
@@ -145,9 +158,26 @@ static bool may_commit_pending_config(const struct core *core) {
     return true;
 }
 
+/* ---- carrying accounts over ----
+ *
+ * Invariant: an entry's `outstanding` bounds what its member can hold, whether or not that member
+ * has learned of the commit, and `unaccounted` bounds all that no entry has. So `outstanding` rises
+ * to what the commit gives the member, and never falls while the member holds shares. `share` is
+ * what the member may take, and follows what the member does to its own share at the commit.
+ *
+ * For a rate limit, `unaccounted` then takes three steps, in this order:
+ *
+ *     1. move_usage_to_unaccounted()  takes over the `outstanding` of each former holder
+ *     2. grow_quarantined_part()      raises it towards the quarantined part of a higher limit
+ *     3. cover_unreported_usage()     raises it to all of the new limit that is not reported in use
+ *
+ * Step 1 only moves slots. Steps 2 and 3 never go beyond their bounds, towards which the earlier
+ * steps count, so they add nothing twice.
+ */
+
 /* Count all of the new limit as taken that members have not reported in use. `unaccounted` can be
  * less than the unknown events, if those were sent under an earlier, higher limit. */
-static void raise_unaccounted_bound(const struct core *core, struct account *account) {
+static void cover_unreported_usage(const struct core *core, struct account *account) {
     int64_t unreported = account->counter->pending.slots;
 
     for (int i = 0; i < core->peers; i++) {
@@ -178,57 +208,75 @@ static int32_t quarantined_part_of_limit(const struct core *core, const struct a
 /* A node that has left without a hand-over can have used its base share of an earlier, higher limit
  * without a report. So its quarantined part grows with the limit, as it does for a counter without
  * an account. Rule 44.
- * @param before  quarantined_part_of_limit() before the account got its new base shares */
+ * @param old_part  quarantined_part_of_limit() before the account got its new base shares */
 static void grow_quarantined_part(const struct core *core, struct account *account,
-                                  int32_t before) {
+                                  int32_t old_part) {
     const struct counter *counter = account->counter;
 
     if (counter->pending.slots > counter->limit.slots && core->pending.quarantined != 0) {
-        const int32_t after = quarantined_part_of_limit(core, account, counter->pending.slots);
-        account->unaccounted += core_max(0, after - core_max(before, account->unaccounted));
+        /* Add the growth of the part, but stop when `unaccounted` covers the new part. */
+        const int32_t new_part = quarantined_part_of_limit(core, account, counter->pending.slots);
+        const int32_t covered = core_max(old_part, account->unaccounted);
+        account->unaccounted += core_max(0, new_part - covered);
+    }
+}
+
+/* Rule 44: what a member has sent still counts when it ceases to hold shares. */
+static void move_usage_to_unaccounted(struct account *account, struct account_entry *entry) {
+    account->unaccounted = core_clamp(account->unaccounted + entry->outstanding);
+    entry->outstanding = 0;
+    entry->peer = NULL;
+}
+
+/* Rule 43: of a rate limit that changes, a member keeps at most its new base share. */
+static void cut_share_of_changed_rate(const struct core *core, const struct counter *counter,
+                                      struct account_entry *entry) {
+    if (local_rate_change_keeps_shares(core, counter) && entry->share > entry->base_share) {
+        entry->share = entry->base_share;
     }
 }
 
 /* Rule 23: until a member reports under the new configuration, count it with what the commit gives
- * it. */
-static void count_share_after_commit(const struct core *core, const struct account *account,
-                                     const struct counter *counter, struct account_entry *entry,
-                                     bool was_below_base_share) {
-    entry->limit = LIMIT_UNREPORTED;
+ * it. That also becomes its share, unless it keeps another one: a grant, or a share that it has
+ * stored for an earlier proposal.
+ * @param has_lowered_share  it has stored such a share */
+static void count_slots_from_commit(struct account_entry *entry, int32_t slots_after_commit,
+                                    bool has_lowered_share) {
+    if (entry->outstanding < slots_after_commit) {
+        entry->outstanding = slots_after_commit;
 
-    const int32_t slots = account_min_share_after_raise(core, account, entry);
-    if (local_rate_change_keeps_shares(core, counter) && entry->share > entry->base_share) {
-        entry->share = entry->base_share;
-    }
-    if (entry->outstanding < slots) {
-        entry->outstanding = slots;
-        if (entry->grant == 0 && !was_below_base_share) {
-            entry->share = slots;
+        const bool has_grant = entry->grant != 0;
+        if (!has_grant && !has_lowered_share) {
+            entry->share = slots_after_commit;
         }
     }
 }
 
-/* Move one member's entry to the pending configuration, in which it has this reserve. */
+/* Move one member's entry to the pending configuration. */
 static void carry_entry_over_commit(const struct core *core, struct account *account,
                                     const struct counter *counter, bool is_rate,
                                     const struct peer *peer, struct account_entry *entry,
-                                    int32_t reserve) {
+                                    int32_t new_reserve) {
     /* Below its base share, it has stored what an earlier proposal had lowered, and keeps that. */
-    const bool was_below_base_share = entry->outstanding < entry->base_share;
+    const int32_t old_base_share = entry->base_share;
+    const bool has_lowered_share = entry->outstanding < old_base_share;
     entry->base_share = limit_base_share_of_member(core, counter, peer->hash, /* pending = */ true);
-    entry->reserve = reserve;
+    entry->reserve = new_reserve;
     if (entry->peer == NULL) {
         return; /* it can join later */
     }
-
-    /* Rule 44: what a member has sent still counts when it ceases to hold shares. */
     if (is_rate && !peer->pending_holds) {
-        account->unaccounted = core_clamp(account->unaccounted + entry->outstanding);
-        entry->outstanding = 0;
-        entry->peer = NULL;
+        move_usage_to_unaccounted(account, entry);
         return;
     }
-    count_share_after_commit(core, account, counter, entry, was_below_base_share);
+
+    entry->limit = LIMIT_UNREPORTED;
+
+    /* This takes the base share and the reserve from the pending configuration, not from the entry,
+     * so it is the number with which the account was checked. */
+    const int32_t slots_after_commit = account_min_share_after_raise(core, account, entry);
+    cut_share_of_changed_rate(core, counter, entry);
+    count_slots_from_commit(entry, slots_after_commit, has_lowered_share);
 }
 
 /* Move an account whose members keep their shares to the pending configuration. The events of a
@@ -236,28 +284,30 @@ static void carry_entry_over_commit(const struct core *core, struct account *acc
 static void keep_shares_at_commit(struct core *core, uint64_t now, struct account *account) {
     const struct counter *counter = account->counter;
     const bool is_rate = local_window_ms(counter) != 0;
-    const int32_t quarantined = quarantined_part_of_limit(core, account, counter->limit.slots);
+    const int32_t old_quarantined_part =
+        quarantined_part_of_limit(core, account, counter->limit.slots);
 
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
         struct account_entry *entry = &account->entry[i];
-        const int32_t reserve =
+        const int32_t new_reserve =
             limit_reserve_of_member(core, counter, peer->hash, /* pending = */ true);
 
-        if (is_rate && peer->pending_holds && entry->peer == NULL) { /* it begins to hold shares */
+        if (is_rate && peer->pending_holds && entry->peer == NULL) {
+            /* It begins to hold shares, and has its reserve. */
             *entry = (struct account_entry){.peer = peer,
                                             .confirmed = true,
-                                            .outstanding = reserve,
+                                            .outstanding = new_reserve,
                                             .pending_cap = NO_CAP,
                                             .resend_due = CORE_NEVER};
         }
-        carry_entry_over_commit(core, account, counter, is_rate, peer, entry, reserve);
+        carry_entry_over_commit(core, account, counter, is_rate, peer, entry, new_reserve);
     }
 
     if (is_rate) {
-        grow_quarantined_part(core, account, quarantined);
+        grow_quarantined_part(core, account, old_quarantined_part);
         if (account_may_miss_usage(core, now, counter)) {
-            raise_unaccounted_bound(core, account);
+            cover_unreported_usage(core, account);
         }
     }
     account->excess_is_expected = true;
@@ -277,17 +327,49 @@ static void note_bounds_of_leaving_members(struct core *core) {
     }
 }
 
-/* Rule 23: counters that change start again from their base shares, so drop their accounts. That
- * moves the last account into the gap, so the loop runs backwards. */
-static void carry_accounts_over_commit(struct core *core, uint64_t now) {
+/* What a commit does to an account. */
+enum account_fate {
+    ACCOUNT_LEFT_ALONE,   /* a connection limit that stays as it is */
+    ACCOUNT_CARRIED_OVER, /* members keep their shares: a limit that only rises, or a rate limit */
+    ACCOUNT_DROPPED,      /* rule 23: the counter starts again from its new base shares */
+};
+
+static enum account_fate fate_at_commit(const struct core *core, const struct counter *counter) {
+    if (local_limit_changes(core, counter) && !local_rate_change_keeps_shares(core, counter)) {
+        return ACCOUNT_DROPPED;
+    }
+    if (local_limit_rises(core, counter) || local_window_ms(counter) != 0) {
+        return ACCOUNT_CARRIED_OVER;
+    }
+    return ACCOUNT_LEFT_ALONE;
+}
+
+/* Dropping an account moves the last one into the gap, so the loop runs backwards. */
+static void accounts_carry_over_commit(struct core *core, uint64_t now) {
     uint32_t i = core->lead.accounts;
     while (i > 0) {
         i--;
-        const struct counter *counter = core->lead.account[i].counter;
-        if (local_limit_changes(core, counter) && !local_rate_change_keeps_shares(core, counter)) {
+        const enum account_fate fate = fate_at_commit(core, core->lead.account[i].counter);
+        if (fate == ACCOUNT_DROPPED) {
             account_drop(core, &core->lead.account[i]);
-        } else if (local_limit_rises(core, counter) || local_window_ms(counter) != 0) {
+        } else if (fate == ACCOUNT_CARRIED_OVER) {
             keep_shares_at_commit(core, now, &core->lead.account[i]);
+        }
+    }
+}
+
+/* ---- the commit ---- */
+
+static void forget_bounds_of_leaving_members(struct core *core) {
+    for (int i = 0; i < core->peers; i++) {
+        core->peer[i].leaving_bound = 0;
+    }
+}
+
+static void end_offline_note_for_next_holders(struct core *core) {
+    for (int i = 0; i < core->peers; i++) {
+        if (core->peer[i].pending_holds) {
+            offline_note_ends_for_member(core, &core->peer[i]);
         }
     }
 }
@@ -311,21 +393,18 @@ static void update_member_states_after_commit(struct core *core, uint64_t now) {
     }
 }
 
+/* The accounts change first, because that needs both configurations, and is never undone. So the
+ * caller must exclude the reasons for which config_commit() refuses: a share or a promise that is
+ * being stored. The only other one is a full queue, which has room reserved for the commit. */
 static void commit_pending_config(struct core *core, uint64_t now) {
     const uint64_t epoch = core->pending.epoch;
 
     note_bounds_of_leaving_members(core);
-    carry_accounts_over_commit(core, now);
-    for (int i = 0; i < core->peers; i++) {
-        if (core->peer[i].pending_holds) {
-            offline_note_ends_for_member(core, &core->peer[i]);
-        }
-    }
+    accounts_carry_over_commit(core, now);
+    end_offline_note_for_next_holders(core);
 
     const bool committed = config_commit(core, now, epoch);
-    for (int i = 0; i < core->peers; i++) {
-        core->peer[i].leaving_bound = 0;
-    }
+    forget_bounds_of_leaving_members(core);
     if (!committed) {
         return;
     }

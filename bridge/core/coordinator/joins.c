@@ -7,9 +7,18 @@
  * A join of the kind CORE_JOIN_VALID comes *in a session* of an earlier coordinator, so what it
  * lists is the member's own. After a join *without a session*, others may have been granted the
  * same slots. Counting a join moves slots from the account's `unaccounted`, the bound for all
- * unknown members, to the member's own bound, `outstanding`. Meanwhile, account->join_record is
- * the join's record of that counter, or NULL. "Rule N" refers to
- * docs/internals/protocol-rules.md.
+ * unknown members, to the member's own bound, `outstanding`. Together, these bounds never fall
+ * below what the cluster can hold. From the counting of a join until its admission, and only then,
+ * account->join_record is the join's record of that counter, or NULL.
+ *
+ * A join changes the member's state by the first line that applies:
+ *
+ *     the member is leaving                           PEER_LOST
+ *     it has no session, and others are unknown       PEER_GONE, unless it was PEER_LIVE
+ *     rule 40 or 48 makes it wait                     no change, but see mark_member_as_known()
+ *     otherwise it is admitted                        PEER_LIVE
+ *
+ * "Rule N" refers to docs/internals/protocol-rules.md.
  */
 #include "base/macros.h"
 #include "bridge/core/internal.h"
@@ -66,6 +75,20 @@ static int32_t slots_accounted_for_by_join(const struct core_heartbeat *heartbea
     return may_have_freed_slots ? MIN(reported, outstanding) : outstanding;
 }
 
+/* The other unknown members have at least their reserves, even if known members have borrowed
+ * those. So raise `unaccounted` to that sum, and remember by how much. */
+static void top_up_unaccounted(struct account *account, int64_t reserves_of_others) {
+    if (account->unaccounted < reserves_of_others) {
+        account->unaccounted_top_up = (int32_t)reserves_of_others - account->unaccounted;
+        account->unaccounted = (int32_t)reserves_of_others;
+    }
+}
+
+static void take_back_top_up(struct account *account) {
+    account->unaccounted -= account->unaccounted_top_up;
+    account->unaccounted_top_up = 0;
+}
+
 /* Remove from `unaccounted` what a member holds that was unknown until this join. Rule 47: a join
  * in a session also reveals the grant limit of the previous coordinator. */
 static void subtract_from_unaccounted(struct core *core, const struct core_heartbeat *heartbeat,
@@ -77,10 +100,7 @@ static void subtract_from_unaccounted(struct core *core, const struct core_heart
     }
     const int32_t accounted = slots_accounted_for_by_join(heartbeat, account, entry);
 
-    /* `unaccounted_raised` is what the last step below has added at an earlier join, for reserves
-     * that may be lent. Take it out, because that step is repeated without this member. */
-    account->unaccounted -= account->unaccounted_raised;
-    account->unaccounted_raised = 0;
+    take_back_top_up(account); /* it is computed again below, without this member */
     if (heartbeat->join == CORE_JOIN_VALID && account->join_record != NULL) {
         account_raise_grant_limit(account,
                                   limit_encoded_in_grant_number(account->join_record->grant));
@@ -94,11 +114,7 @@ static void subtract_from_unaccounted(struct core *core, const struct core_heart
     }
     account->unaccounted -= accounted;
 
-    /* The other unknown members have at least their reserves. */
-    if (account->unaccounted < reserves_of_others) {
-        account->unaccounted_raised = (int32_t)reserves_of_others - account->unaccounted;
-        account->unaccounted = (int32_t)reserves_of_others;
-    }
+    top_up_unaccounted(account, reserves_of_others);
 }
 
 /* Return the most that a member can hold after a join without a session, given that it counts with
@@ -159,8 +175,9 @@ static void update_entry_of_known_member(uint64_t now, const struct join *join,
                                    peer->lead.state == PEER_GONE || join->heartbeat->leaving;
     const bool may_have_used_more = joined->outstanding <= entry->outstanding &&
                                     usage_may_predate_segment(now, account->counter, peer);
+    const bool may_fall = session_has_ended && !may_have_used_more;
 
-    if ((session_has_ended && !may_have_used_more) || joined->outstanding > entry->outstanding) {
+    if (may_fall || joined->outstanding > entry->outstanding) {
         entry->outstanding = joined->outstanding;
     }
     entry->held = session_has_ended ? joined->held : core_max(entry->held, joined->held);
@@ -470,6 +487,15 @@ static void acknowledge_leaving_member(struct core *core, uint64_t now,
     schedule_broadcast_at(core, now);
 }
 
+/* The accounts have the member's slots now, so it is known even if it is not admitted. Without a
+ * session it is PEER_GONE, which means that it holds at most its `outstanding`. */
+static void mark_member_as_known(struct core *core, uint64_t now, struct peer *peer,
+                                 bool in_session) {
+    peer->lead.state = in_session ? PEER_LIVE : PEER_GONE;
+    peer->lead.last_ack = now;
+    accounts_shrink_unaccounted(core, now);
+}
+
 /* Count what the member holds, and admit it unless a rule makes it wait. */
 void join_process(struct core *core, uint64_t now, const struct core_heartbeat *heartbeat,
                   struct peer *peer, bool new_boot) {
@@ -478,9 +504,7 @@ void join_process(struct core *core, uint64_t now, const struct core_heartbeat *
 
     learn_from_join(core, now, heartbeat, peer, new_boot);
     if (peer_is_unknown_to_coordinator(peer)) {
-        peer->lead.state = in_session ? PEER_LIVE : PEER_GONE;
-        peer->lead.last_ack = now;
-        accounts_shrink_unaccounted(core, now);
+        mark_member_as_known(core, now, peer, in_session);
     }
     if (heartbeat->leaving) {
         acknowledge_leaving_member(core, now, heartbeat, peer);

@@ -7,10 +7,27 @@
  * The account's entry for the member has `outstanding`, an upper bound on what the member holds.
  * A record may lower that bound only if it confirms the latest grant, because otherwise a larger
  * share may still be on its way. A counter gets an account only when a record shows that the
- * base shares do not suit it. "Rule N" refers to docs/internals/protocol-rules.md.
+ * base shares do not suit it.
+ *
+ * The number of a grant encodes its *grant limit*, the pending limit of which the share is a part
+ * (rule 47). "Rule N" refers to docs/internals/protocol-rules.md.
  */
 #include "bridge/core/internal.h"
 
+/* Rule 20: log which member has another limit, once for each value that it reports. */
+static void store_limit_and_warn(struct core *core, struct account_entry *entry,
+                                 const struct peer *peer, const struct core_record *record,
+                                 bool limit_differs) {
+    if (record->limit != entry->limit && limit_differs && core->pending.epoch == 0) {
+        core_push_action(
+            core, (struct core_action){
+                      .type = CORE_WARN_LIMIT,
+                      .warn = {.member = peer->hash, .key = record->key, .limit = record->limit}});
+    }
+    entry->limit = record->limit;
+}
+
+/* Store the parts of a record that count whether or not it confirms the latest grant. */
 void report_store_demand(struct core *core, struct account_entry *entry, const struct peer *peer,
                          const struct core_record *record) {
     const bool limit_differs = record->limit != core->counter[record->key].limit.slots;
@@ -23,15 +40,7 @@ void report_store_demand(struct core *core, struct account_entry *entry, const s
         /* Inherited events count, even if the member has not seen its newest grant. */
         entry->outstanding = core_max(entry->outstanding, entry->in_use);
     }
-
-    /* Rule 20: log which member has another limit, once for each value that it reports. */
-    if (record->limit != entry->limit && limit_differs && core->pending.epoch == 0) {
-        core_push_action(
-            core, (struct core_action){
-                      .type = CORE_WARN_LIMIT,
-                      .warn = {.member = peer->hash, .key = record->key, .limit = record->limit}});
-    }
-    entry->limit = record->limit;
+    store_limit_and_warn(core, entry, peer, record, limit_differs);
 }
 
 /* Return the fewest slots that a member counts with after its report. Without a proposal that is 0,
@@ -58,7 +67,8 @@ static bool record_needs_no_account(const struct core *core, const struct counte
     if (record->wants > usable) {
         return false;
     }
-    if (grant_limit != 0 && grant_limit != account_next_grant_limit(core, counter)) {
+    if (grant_limit != GRANT_LIMIT_COMMITTED &&
+        grant_limit != account_next_grant_limit(core, counter)) {
         return false;
     }
     return held == limit_base_share_of_member(core, counter, peer->hash, /* pending = */ false);
@@ -78,6 +88,16 @@ static void learn_pending_cap(struct account_entry *entry, const struct peer *pe
     }
 }
 
+/* Take the member's word for what it holds, now that it has confirmed the latest grant. */
+static void confirm_grant(struct account_entry *entry, int32_t held, int32_t min_slots,
+                          int32_t grant_limit) {
+    entry->outstanding = core_max(held, min_slots);
+    entry->held = held;
+    entry->confirmed = true;
+    entry->grant_limit = grant_limit;
+    entry->share = core_min(entry->share, held);
+}
+
 /* Rule 15: a record lowers `outstanding` only if it confirms the latest grant. Rules 23 and 45: the
  * entry also notes whether the member has stored its share, and so keeps it at a commit. */
 static void process_reported_record(struct core *core, uint64_t now,
@@ -95,21 +115,19 @@ static void process_reported_record(struct core *core, uint64_t now,
 
     struct account *account = account_find_or_create(core, now, record->key);
     struct account_entry *entry = account_entry(core, account, peer);
+    /* Rule 60: note under which epoch's report of quotas this counter was listed. */
     entry->listed_in = peer->lead.rates_epoch;
     report_store_demand(core, entry, peer, record);
 
     if (record->grant >= entry->grant) {
+        /* These steps need the old `share` and `outstanding`, which confirm_grant() replaces. */
         learn_pending_cap(entry, peer, held);
-
         int32_t min_slots = report_min_slots(core, heartbeat, account, peer);
         if (usage_may_predate_segment(now, counter, peer)) {
             min_slots = entry->outstanding; /* all of it can be in use */
         }
-        entry->outstanding = core_max(held, min_slots);
-        entry->held = held;
-        entry->confirmed = true;
-        entry->grant_limit = grant_limit;
-        entry->share = core_min(entry->share, held);
+
+        confirm_grant(entry, held, min_slots, grant_limit);
     }
     account_mark_dirty(core, account);
 }

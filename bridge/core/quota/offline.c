@@ -56,6 +56,16 @@ static uint64_t downtime_note_id(uint64_t members) {
     return ~members;
 }
 
+/* The id of any other note is random. */
+static bool is_downtime_note(const struct offline *note) {
+    return note->id == downtime_note_id(note->members);
+}
+
+/* A heartbeat names the members of a note only if its sender has all numbers of that note. */
+static bool sender_has_numbers(const struct core_offline *note) {
+    return note->members != 0;
+}
+
 /* Confirm a downtime note of the members that this node has not heard from, if there are any. Such
  * a note has no numbers, so its members count with their reserves. They have nothing to report. */
 static void confirm_downtime_note(struct core *core) {
@@ -90,7 +100,7 @@ void core_report_long_downtime(struct core *core) {
  * a message takes only its sender off a downtime note. */
 void offline_on_message_from(struct core *core, const struct peer *peer) {
     /* A downtime note that was restored from the disk is not in `unheard` yet. */
-    if (core->quota.offline.id == downtime_note_id(core->quota.offline.members)) {
+    if (is_downtime_note(&core->quota.offline)) {
         core->quota.unheard |= core->quota.offline.members;
     }
     core->quota.unheard &= ~peer->bit;
@@ -188,7 +198,7 @@ static void record_confirmation(struct core *core, uint64_t now,
     /* A member that confirms the published note but lacks its numbers needs a whole list soon. */
     const bool confirms_published =
         peer->lead.confirms != 0 && peer->lead.confirms == core->quota.published.id;
-    if (confirms_published && heartbeat->offline.members == 0) {
+    if (confirms_published && !sender_has_numbers(&heartbeat->offline)) {
         core->lead.whole_due = core_earlier(core->lead.whole_due, now + core->timers.heartbeat);
     }
 }
@@ -236,7 +246,7 @@ static int32_t offline_bound_in_record(const struct core_record *record) {
 void offline_on_join(struct core *core, uint64_t now, const struct core_heartbeat *heartbeat) {
     const struct core_offline *note = &heartbeat->offline;
 
-    if (note->members == 0 || heartbeat->epoch != core->committed.epoch) {
+    if (!sender_has_numbers(note) || heartbeat->epoch != core->committed.epoch) {
         return;
     }
 

@@ -28,6 +28,12 @@ static uint64_t clamped_age_ms(uint64_t now, int64_t since) {
     return core_min_u64((uint64_t)((int64_t)now - since), for_ever);
 }
 
+/* Return true if the accounts have all that was sent with a part. Its `uncounted`, the last time at
+ * which mail can have been sent without being counted, is then `for_ever` ago. */
+static bool all_usage_is_counted(uint64_t now, const struct quarantine *part) {
+    return clamped_age_ms(now, part->uncounted) == for_ever;
+}
+
 /* Return the index of a node in the quarantines of a configuration, or NOT_FOUND. */
 static int find_quarantined_node(const struct core_membership *membership, uint64_t hash) {
     for (uint32_t i = 0; i < membership->quarantined; i++) {
@@ -302,7 +308,7 @@ uint32_t quarantine_bound_for_leaving_member(const struct core *core, const stru
 /* Return the bound of a part whose node leaves now. A node can leave twice without a hand-over, and
  * then the two bounds add up. The sum is unknown if either is. */
 static uint32_t add_usage_bounds(uint64_t now, const struct quarantine *part, uint32_t bound) {
-    if (clamped_age_ms(now, part->uncounted) == for_ever) {
+    if (all_usage_is_counted(now, part)) {
         return bound;
     }
     if (part->bound == NO_BOUND || bound == NO_BOUND || part->bound + bound >= CORE_WHOLE) {
