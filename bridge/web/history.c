@@ -41,7 +41,11 @@ enum {
 
 /* A series stores the index of its counter in the segment with 1 added, so that 0 means unknown. */
 #define ENCODE_INDEX(index) ((index) + 1)
-enum { INDEX_UNKNOWN = 0 };
+
+enum {
+    INDEX_UNKNOWN = 0, /* in series.encoded_index */
+    NEVER_USED = 0,    /* in series.used_hour: before any real hour */
+};
 
 /* What one limit did in one hour. */
 struct hour {
@@ -54,8 +58,8 @@ struct hour {
 struct series {
     char name[SLOTSHARE_COUNTER_MAX + 1];
     int limit;                /* the counter's limit; negative: it never had one */
-    uint64_t takes, refusals; /* the counter's totals at the last sample */
-    uint64_t used_hour;       /* when it was last used or full; 0: it has no limit */
+    uint64_t takes, refusals; /* the baseline: the counter's totals that the hours include */
+    uint64_t used_hour;       /* when it was last used or full under a limit, or NEVER_USED */
     uint64_t score;           /* retention_score() of the whole week */
     uint64_t prior_score;     /* retention_score() of its counter's totals when it was added */
     uint64_t added_hour;
@@ -98,6 +102,15 @@ struct history {
 
 /* ---- series and their hours ---- */
 
+static uint64_t present_hour(const struct history *history) {
+    return history->latest_s / HOUR_S;
+}
+
+/* Call this when the ranks of series change, so that the victim is searched for again. */
+static void forget_victim(struct history *history) {
+    history->victim = NULL;
+}
+
 /* Return the score for what a limit did. Delaying mail weighs more than any number of connections.
  * @param delays  its refusals, plus the seconds for which it was full */
 static uint64_t retention_score(uint64_t delays, uint64_t sent) {
@@ -117,7 +130,7 @@ static void recompute_score(struct series *series) {
 static void forget_all_hours(struct history *history) {
     for (size_t i = 0; i < history->series_count; i++) {
         memset(history->series[i]->hour, 0, sizeof history->series[i]->hour);
-        history->series[i]->used_hour = 0;
+        history->series[i]->used_hour = NEVER_USED;
     }
     history->latest_s = 0;
 }
@@ -134,8 +147,7 @@ static void recompute_scores(struct history *history) {
 static void clear_hours_after(struct history *history, uint64_t previous_hour) {
     uint64_t hour = previous_hour;
 
-    for (unsigned cleared = 0; cleared < HISTORY_HOURS && hour < history->latest_s / HOUR_S;
-         cleared++) {
+    for (unsigned cleared = 0; cleared < HISTORY_HOURS && hour < present_hour(history); cleared++) {
         hour++;
         for (size_t i = 0; i < history->series_count; i++) {
             history->series[i]->hour[hour % HISTORY_HOURS] = (struct hour){0};
@@ -162,10 +174,10 @@ void history_begin_sample(struct history *history, uint64_t now_s) {
         clear_hours_after(history, previous_s / HOUR_S);
     }
 
-    if (history->samples == 1 || previous_s / HOUR_S != history->latest_s / HOUR_S) {
+    if (history->samples == 1 || previous_s / HOUR_S != present_hour(history)) {
         recompute_scores(history);
     }
-    history->victim = NULL;
+    forget_victim(history);
 }
 
 static int compare_series_by_name(const void *left, const void *right) {
@@ -176,7 +188,11 @@ static int compare_name(const void *name, const void *series) {
     return strcmp(name, (*(struct series *const *)series)->name);
 }
 
-static struct series *find_series(const struct history *history, const char *name) {
+static void history_sort_series(struct history *history) {
+    qsort(history->series, history->series_count, sizeof(struct series *), compare_series_by_name);
+}
+
+static struct series *history_find_series(const struct history *history, const char *name) {
     struct series *const *found = bsearch(name, history->series, history->series_count,
                                           sizeof(struct series *), compare_name);
 
@@ -185,7 +201,7 @@ static struct series *find_series(const struct history *history, const char *nam
 
 /* Return how much a series deserves its place. One without a limit is replaced first. */
 static uint64_t eviction_rank(const struct history *history, const struct series *series) {
-    const bool is_new = history->latest_s / HOUR_S < series->added_hour + NEW_HOURS;
+    const bool is_new = present_hour(history) < series->added_hour + NEW_HOURS;
 
     if (series->limit < 0) {
         return 0;
@@ -212,21 +228,23 @@ static struct series *find_eviction_victim(struct history *history) {
     return victim;
 }
 
-/* Return an empty series. If the table is full, it replaces the series with the lowest rank, but
- * only if the new counter's score is higher, or if the old one has neither delayed mail nor been
- * used in this hour. The caller must name the series, and sort history->series again.
- * @param score  the retention_score() of the new counter; 0: it replaces none
- * @return NULL: there is no place for it */
-static struct series *allocate_series(struct history *history, uint64_t score) {
-    if (history->series_count < HISTORY_COUNTERS) {
-        history->series[history->series_count] = &history->pool[history->series_count];
-        history->series_count++;
-        return history->series[history->series_count - 1];
-    }
-    if (score == 0) {
-        return NULL;
-    }
+static bool history_has_free_series(const struct history *history) {
+    return history->series_count < HISTORY_COUNTERS;
+}
 
+/* Return an empty series, if history_has_free_series(). The caller must name it, and sort the
+ * series. */
+static struct series *history_take_free_series(struct history *history) {
+    history->series[history->series_count] = &history->pool[history->series_count];
+    history->series_count++;
+    return history->series[history->series_count - 1];
+}
+
+/* Empty and return the series with the lowest rank, but only if the new counter's score is higher,
+ * or if the old one has neither delayed mail nor been used in this hour.
+ * @param score  the retention_score() of the new counter
+ * @return NULL: all series stay */
+static struct series *evict_series(struct history *history, uint64_t score) {
     struct series *victim = history->victim;
     if (victim == NULL) {
         victim = find_eviction_victim(history);
@@ -236,14 +254,25 @@ static struct series *allocate_series(struct history *history, uint64_t score) {
     const uint64_t rank = eviction_rank(history, victim);
     if (rank >= score) {
         const bool has_delayed_mail = rank >= retention_score(/* delays = */ 1, /* sent = */ 0);
-        if (has_delayed_mail || victim->used_hour >= history->latest_s / HOUR_S) {
+        if (has_delayed_mail || victim->used_hour >= present_hour(history)) {
             return NULL;
         }
     }
 
     memset(victim, 0, sizeof *victim);
-    history->victim = NULL;
+    forget_victim(history);
     return victim;
+}
+
+/* Return an empty series, or NULL. Only a counter with a limit and a score can replace another. */
+static struct series *allocate_series(struct history *history, bool is_limited, uint64_t score) {
+    if (history_has_free_series(history)) {
+        return history_take_free_series(history);
+    }
+    if (!is_limited || score == 0) {
+        return NULL;
+    }
+    return evict_series(history, score);
 }
 
 /* Return true if the limit holds mail back at this sample.
@@ -270,6 +299,35 @@ static uint32_t hash_counter_name(const char *name) {
     return hash;
 }
 
+/* ---- adding a counter to a sample ----
+ *
+ * series->takes and ->refusals are the *baseline*: the part of the counter's totals that is not to
+ * be added to an hour any more.
+ *
+ *     the series is                  its baseline becomes
+ *     added                          the totals at the previous sample: begin_baseline()
+ *     restored from text             the stored one, with INDEX_UNKNOWN
+ *     sampled with another index     0, because that is a new counter
+ *     sampled, after that            the present totals
+ */
+
+/* Let a new series count what has happened since the previous sample. If there was none, the totals
+ * may cover a long time, so nothing of them counts. */
+static void begin_baseline(const struct history *history, struct series *series,
+                           const struct slotshare_counter_stat *stat, const struct seen *current,
+                           const struct seen *previous) {
+    const uint32_t new_takes = history->step_s != 0 ? current->takes - previous->takes : 0;
+    series->takes = stat->takes - new_takes;
+
+    const uint32_t new_refusals = history->step_s != 0 ? current->refusals - previous->refusals : 0;
+    series->refusals = stat->refusals - new_refusals;
+}
+
+static uint32_t increase_over_baseline(uint64_t total, uint64_t baseline) {
+    /* A lower total comes from a new segment, which counts from 0. */
+    return (uint32_t)(total >= baseline ? total - baseline : total);
+}
+
 /* Begin a series for a counter that has none.
  * @return NULL: the counter was not used since the last sample, or the table is full */
 static struct series *add_series(struct history *history,
@@ -288,8 +346,7 @@ static struct series *add_series(struct history *history,
 
     struct series *series = NULL;
     if (is_active) {
-        /* A counter without a limit gets only a free place. */
-        series = allocate_series(history, is_limited ? score : 0);
+        series = allocate_series(history, is_limited, score);
     }
     *seen = current;
     if (series == NULL) {
@@ -298,35 +355,25 @@ static struct series *add_series(struct history *history,
 
     memcpy(series->name, stat->name, sizeof series->name);
     series->limit = stat->limit;
-    series->used_hour = is_limited ? history->latest_s / HOUR_S : 0;
+    series->used_hour = is_limited ? present_hour(history) : NEVER_USED;
     series->prior_score = score;
-    series->added_hour = history->latest_s / HOUR_S;
+    series->added_hour = present_hour(history);
 
-    /* Count what has happened since the previous sample. If there was none, the totals may cover a
-     * long time, so nothing of them counts. */
-    const uint32_t new_takes = history->step_s != 0 ? current.takes - previous.takes : 0;
-    series->takes = stat->takes - new_takes;
-    const uint32_t new_refusals = history->step_s != 0 ? current.refusals - previous.refusals : 0;
-    series->refusals = stat->refusals - new_refusals;
+    begin_baseline(history, series, stat, &current, &previous);
 
-    qsort(history->series, history->series_count, sizeof(struct series *), compare_series_by_name);
+    history_sort_series(history);
     return series;
 }
 
-static uint32_t increase_since_last_sample(uint64_t total, uint64_t previous) {
-    /* A lower total comes from a new segment, which counts from 0. */
-    return (uint32_t)(total >= previous ? total - previous : total);
-}
-
 /* Add one counter to the present sample. The steps depend on their order: first the series and its
- * previous totals are settled, then the increase goes to the hour and the score, and only then do
- * the new totals replace the previous ones. */
+ * baseline are settled, then the increase goes to the hour and the score, and only then do the new
+ * totals become the baseline. */
 void history_add(struct history *history, const struct slotshare_counter_stat *stat) {
     if (!history->storage.records_senders && counter_is_of_sender(stat->name)) {
         return;
     }
 
-    struct series *series = find_series(history, stat->name);
+    struct series *series = history_find_series(history, stat->name);
     series = series != NULL ? series : add_series(history, stat);
     if (series == NULL) {
         return;
@@ -341,8 +388,8 @@ void history_add(struct history *history, const struct slotshare_counter_stat *s
 
     /* Add what has happened since the last sample to the present hour. */
     struct hour *hour = &series->hour[history->latest_s / HOUR_S % HISTORY_HOURS];
-    const uint32_t sent = increase_since_last_sample(stat->takes, series->takes);
-    const uint32_t refused = increase_since_last_sample(stat->refusals, series->refusals);
+    const uint32_t sent = increase_over_baseline(stat->takes, series->takes);
+    const uint32_t refused = increase_over_baseline(stat->refusals, series->refusals);
     const int64_t wait_ms = MIN(stat->longest_wait_ms, UINT32_MAX);
     hour->sent += sent;
     hour->refused += refused;
@@ -357,7 +404,7 @@ void history_add(struct history *history, const struct slotshare_counter_stat *s
     series->score += retention_score((uint64_t)refused + full_s, sent);
     history->victim = history->victim == series ? NULL : history->victim;
 
-    /* Keep the sample for the small charts, and the totals for the next sample. */
+    /* Keep the sample for the small charts, and advance the baseline. */
     series->recent[history->samples % RECENT_SAMPLES] =
         (struct recent){.sample = history->samples,
                         .refused = refused,
@@ -446,16 +493,6 @@ static bool is_at_separator(const char *rest, const char *end) {
     return rest < end && *rest == ' ';
 }
 
-/* Take a series for a "c" line, which has a name after its numbers if `has_name`.
- * @return NULL: the line is invalid, or the table is full */
-static struct series *allocate_stored_series(struct history *history, uint64_t limit,
-                                             bool has_name) {
-    if (!has_name || limit > INT32_MAX) {
-        return NULL;
-    }
-    return allocate_series(history, /* score = */ 0);
-}
-
 /* Copy the name of a "c" line, which is after the space at `rest`, and ends at `end`. */
 static void restore_name(struct series *series, const char *rest, const char *end) {
     const int name_length = (int)(end - rest - 1);
@@ -465,6 +502,16 @@ static void restore_name(struct series *series, const char *rest, const char *en
 
 static bool times_are_valid(uint64_t first_s, uint64_t latest_s) {
     return first_s <= latest_s && latest_s <= UINT32_MAX;
+}
+
+/* Take a series for a "c" line, which has a name after its numbers if `has_name`.
+ * @return NULL: the line is invalid, or the table is full */
+static struct series *allocate_stored_series(struct history *history, uint64_t limit,
+                                             bool has_name) {
+    if (!has_name || limit > INT32_MAX || !history_has_free_series(history)) {
+        return NULL;
+    }
+    return history_take_free_series(history);
 }
 
 /* Fill an empty history from stored text, which is not trusted. An invalid line is skipped, and
@@ -512,7 +559,7 @@ static void restore_from_text(struct history *history, const char *text) {
         line = end + 1;
     }
 
-    qsort(history->series, history->series_count, sizeof(struct series *), compare_series_by_name);
+    history_sort_series(history);
 }
 
 void history_store(struct history *history) {
@@ -575,24 +622,29 @@ void history_sample_counter(struct history *history, const struct slotshare_coun
     history_add(history, stat);
 }
 
-/* Add the counters whose waits are still in the list, which only other nodes have. Each is added
- * as a counter with the index 0 and totals of 0. So its series counts from 0 if the counter appears
- * in this segment later, and a new series overwrites history->seen[0].
+/* Add a wait for a limit that has no counter in this segment. It is sampled as a counter that is
+ * full, with the index 0 and totals of 0. That sets the baseline to 0, from which the counter will
+ * count if it appears here later. Without a series, it also overwrites history->seen[0]. */
+static void add_remote_wait(struct history *history, const struct cluster_wait *wait,
+                            const struct slotshare_explanation *found) {
+    struct slotshare_counter_stat stat = {.limit = found->counter[0].limit,
+                                          .cluster_in_use = -1, /* unknown */
+                                          .waiting = 1,
+                                          .longest_wait_ms = wait->longest_ms};
+
+    memcpy(stat.name, found->counter[0].counter, sizeof stat.name);
+    history_add(history, &stat);
+}
+
+/* Add the waits that are still in the list, whose counters only other nodes have.
  * @param found  space for the limit of one counter */
 static void add_remaining_waits(struct history *history, slotshare *segment,
                                 struct slotshare_explanation *found) {
     for (size_t i = 0; i < history->waits; i++) {
         const struct cluster_wait *wait = &history->wait[i];
-        if (slotshare_explain_counter(segment, wait->counter, found) != SLOTSHARE_OK) {
-            continue;
+        if (slotshare_explain_counter(segment, wait->counter, found) == SLOTSHARE_OK) {
+            add_remote_wait(history, wait, found);
         }
-
-        struct slotshare_counter_stat stat = {.limit = found->counter[0].limit,
-                                              .cluster_in_use = -1, /* unknown */
-                                              .waiting = 1,
-                                              .longest_wait_ms = wait->longest_ms};
-        memcpy(stat.name, found->counter[0].counter, sizeof stat.name);
-        history_add(history, &stat);
     }
 }
 
@@ -699,7 +751,7 @@ json_t *history_json(struct history *history, unsigned hours, const char *counte
     json_t *by_hour = is_single ? json_array() : NULL;
 
     (void)pthread_mutex_lock(&history->lock);
-    const uint64_t last = history->latest_s / HOUR_S;
+    const uint64_t last = present_hour(history);
     const uint64_t first_wanted = last >= hours ? last - hours + 1 : 0;
     const uint64_t first = MAX(first_wanted, history->first_s / HOUR_S);
 
@@ -749,7 +801,7 @@ static json_t *recent_samples_json(const struct history *history, const struct s
 static void add_recent_samples_json(const struct history *history, const char *counter,
                                     json_t *counters) {
     char name[TEXT_ESCAPED(SLOTSHARE_COUNTER_MAX)];
-    const struct series *series = find_series(history, counter);
+    const struct series *series = history_find_series(history, counter);
 
     if (series != NULL) {
         text_escape(name, sizeof name, series->name); /* a key must be UTF-8 */
