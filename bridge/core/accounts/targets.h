@@ -43,7 +43,7 @@ static inline bool is_rate_limit(const struct account *account) {
  *
  * entry->headroom is the part of a share that the member got in a burst, and has not wanted since.
  * Only these functions change it. Each division first trims it to the range from 0 to `share` -
- * `wants`, and reads it only after that. Then it follows the share, and can be negative until the
+ * `wants`, before the levels use it. Then it follows the share, and can be negative until the
  * next division. */
 
 /** Return the headroom that the member's demand has not grown into. */

@@ -335,7 +335,18 @@ uint32_t peers_list_dead(struct core *core, uint64_t now) {
  *
  * Another member may have promised a proposal just when a newer file replaced it here (rule 22).
  * Then nothing else can be committed. If the driver ignores these functions, no limit is exceeded,
- * but its newer file is never committed. */
+ * but its newer file is never committed.
+ *
+ * A heartbeat's `ready_digest` names a promise of one of two kinds. With an epoch in `ready`, it is
+ * the sender's own. With `ready` 0, the sender only *relays* that of a third member. */
+
+static bool has_own_open_promise(const struct core *core, const struct peer *peer) {
+    return peer->last.ready > core->committed.epoch;
+}
+
+static bool names_relayed_promise(const struct peer *peer) {
+    return peer->last.ready == 0 && peer->last.ready_digest != 0;
+}
 
 /* Return another member in contact that has promised a configuration and not committed it, or NULL.
  * Rule 22: all members promise the same content, except for a new node, because the others can
@@ -349,7 +360,7 @@ static const struct peer *find_peer_with_open_promise(const struct core *core, u
             continue;
         }
 
-        const bool has_open_promise = peer->last.ready > core->committed.epoch;
+        const bool has_open_promise = has_own_open_promise(core, peer);
         if (has_open_promise && (found == NULL || found->last.epoch == 0)) {
             found = peer;
         }
@@ -357,6 +368,8 @@ static const struct peer *find_peer_with_open_promise(const struct core *core, u
     return found;
 }
 
+/* Return the digest that this node relays in its heartbeats, or 0. It relays only a direct promise
+ * of its own proposal. */
 uint64_t peers_promised_digest(const struct core *core, uint64_t now) {
     if (core->pending.members == 0 || core->change.promised) {
         return 0;
@@ -376,12 +389,12 @@ static bool peer_relays_promise(const struct core *core, uint64_t now, const str
     if (!is_other_member(core, peer) || is_behind || !core_in_contact(core, now, peer)) {
         return false;
     }
-    return peer->last.ready == 0 && peer->last.ready_digest != 0;
+    return names_relayed_promise(peer);
 }
 
 /* Return the digest that another member has promised, or 0. If this node does not know that member,
  * it learns of the promise from the others. */
-static uint64_t digest_promised_by_peer(const struct core *core, uint64_t now) {
+static uint64_t digest_of_direct_or_relayed_promise(const struct core *core, uint64_t now) {
     const struct peer *source = find_peer_with_open_promise(core, now);
 
     for (int i = 0; source == NULL && i < core->peers; i++) {
@@ -394,7 +407,7 @@ static uint64_t digest_promised_by_peer(const struct core *core, uint64_t now) {
 
 bool core_peer_promised_our_proposal(const struct core *core, uint64_t now) {
     return core->pending.members != 0 && !core->change.promised &&
-           digest_promised_by_peer(core, now) == core->pending.digest;
+           digest_of_direct_or_relayed_promise(core, now) == core->pending.digest;
 }
 
 uint64_t core_other_promised_digest(const struct core *core, uint64_t now) {
@@ -402,7 +415,7 @@ uint64_t core_other_promised_digest(const struct core *core, uint64_t now) {
         return 0;
     }
 
-    const uint64_t digest = digest_promised_by_peer(core, now);
+    const uint64_t digest = digest_of_direct_or_relayed_promise(core, now);
     return digest != core->pending.digest ? digest : 0;
 }
 
@@ -426,7 +439,7 @@ bool core_pending_is_replaceable(const struct core *core, uint64_t now) {
     if (core->pending.members == 0 || core->change.promised || core->change.overtaken) {
         return false;
     }
-    if (digest_promised_by_peer(core, now) != 0) {
+    if (digest_of_direct_or_relayed_promise(core, now) != 0) {
         return false;
     }
     return is_true_for_all_other_members(core, now, peer_has_not_committed) &&

@@ -8,8 +8,8 @@
  * lists is the member's own. After a join *without a session*, others may have been granted the
  * same slots. Counting a join moves slots from the account's `unaccounted`, the bound for all
  * unknown members, to the member's own bound, `outstanding`. Together, these bounds never fall
- * below what the cluster can hold. From the counting of a join until its admission, and only then,
- * account->join_record is the join's record of that counter, or NULL.
+ * below what the cluster can hold. From the counting of a join until its admission,
+ * account->join_record is the join's record of that counter, or NULL. Later it is stale.
  *
  * A join changes the member's state by the first line that applies:
  *

@@ -20,6 +20,12 @@
  * A cluster that is new, or was off for a window, has no coordinator to publish a note. There each
  * member begins with a *downtime note*, of all members that it has not heard from. Its id
  * follows from those members, so the members that run come to confirm the same note.
+ *
+ * core->quota has three notes:
+ *
+ *     offline    on each member: the note that it confirms
+ *     published  on the coordinator: the note in its last allocation message
+ *     inherited  on the coordinator: the note from before its leadership, received in a join
  */
 #include "base/macros.h"
 #include "bridge/core/internal.h"

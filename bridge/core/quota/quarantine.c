@@ -317,6 +317,19 @@ static uint32_t add_usage_bounds(uint64_t now, const struct quarantine *part, ui
     return part->bound + bound;
 }
 
+/* This node has missed an epoch, so it knows nothing of the part. */
+static void forget_usage_of_part(struct quarantine *part, uint64_t now) {
+    part->bound = NO_BOUND;
+    part->uncounted = (int64_t)now;
+}
+
+/* The node of this part leaves without a hand-over. The sum of the bounds needs the old
+ * `uncounted`. */
+static void add_uncounted_usage(struct quarantine *part, uint64_t now, const struct peer *peer) {
+    part->bound = add_usage_bounds(now, part, peer->leaving_bound);
+    part->uncounted = (int64_t)now;
+}
+
 /* Rule 53: a quarantine keeps its ages across a commit, unless its node leaves with that commit, or
  * this node has missed an epoch. Rules 54 and 59: a node that leaves without a hand-over has
  * uncounted usage, which only its bound limits. */
@@ -343,11 +356,9 @@ void quarantine_carry_over_ages(struct core *core, uint64_t now, uint64_t epoch)
             next[i].changed = (int64_t)now;
         }
         if (!is_next_epoch) {
-            next[i].bound = NO_BOUND;
-            next[i].uncounted = (int64_t)now;
+            forget_usage_of_part(&next[i], now);
         } else if (leaves && !peer->handed_over) {
-            next[i].bound = add_usage_bounds(now, &next[i], peer->leaving_bound);
-            next[i].uncounted = (int64_t)now;
+            add_uncounted_usage(&next[i], now, peer);
         }
     }
 
