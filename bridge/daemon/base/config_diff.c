@@ -60,10 +60,19 @@ static const char *explain_config_mismatch(bool founded_twice, bool is_foreign,
                               : FILES_DIFFER_TEXT "; compare them by 'slotshare status' and diff";
 }
 
+/* Return whether member->differs has a mismatch that is not logged yet. */
+static bool mismatch_is_open(const struct member *member) {
+    return member->differs.until != 0;
+}
+
+static bool comparison_awaits_file(const struct daemon *daemon, const struct member *member) {
+    return daemon->now < member->comparison.until;
+}
+
 /* Log the mismatch in member->differs, and stop waiting for the member's file.
  * @param difference  how the files differ; NULL: the file has not arrived */
-static void log_config_mismatch(struct daemon *daemon, struct member *member,
-                                const char *difference, bool files_are_same) {
+static void log_and_close_mismatch(struct daemon *daemon, struct member *member,
+                                   const char *difference, bool files_are_same) {
     const uint64_t epoch = member->differs.epoch;
     /* Only an operator's mistake can commit two configurations under one epoch. */
     const bool founded_twice = epoch != 0 && epoch == daemon->configs.epoch &&
@@ -113,7 +122,8 @@ const char *daemon_request_config_difference(const struct daemon *daemon, struct
                                              uint64_t digest) {
     const uint64_t ours = daemon_latest_config(daemon)->digest;
 
-    /* If either configuration has changed, begin a new comparison. */
+    /* If either configuration has changed, begin a new comparison. The last verdict on the
+     * member's file stays until the new one replaces it. */
     if (member->comparison.theirs != digest || member->comparison.ours != ours) {
         member->comparison = (struct comparison){.theirs = digest,
                                                  .ours = ours,
@@ -160,7 +170,8 @@ static void finish_comparison(const struct daemon *daemon, struct member *member
     struct comparison *comparison = &member->comparison;
     struct config_version theirs;
 
-    if (daemon->now >= comparison->until || file->digest != comparison->theirs || ours == NULL) {
+    if (!comparison_awaits_file(daemon, member) || file->digest != comparison->theirs ||
+        ours == NULL) {
         return;
     }
 
@@ -180,7 +191,7 @@ static bool is_requested_promise(const struct files *files, const struct wire_fi
 /* Return whether this file can explain a mismatch that is waiting to be logged. */
 static bool explains_mismatch(const struct daemon *daemon, const struct member *member,
                               const struct wire_file *file, bool is_foreign) {
-    if (file->text[0] == '\0' || member->differs.until == 0) {
+    if (file->text[0] == '\0' || !mismatch_is_open(member)) {
         return false;
     }
     if (daemon_latest_config(daemon)->conf == NULL) {
@@ -203,48 +214,65 @@ static void note_request_for_our_file(struct daemon *daemon, const struct wire_f
     }
 }
 
-void daemon_receive_config_file(struct daemon *daemon, struct member *member,
-                                const struct wire_file *file) {
-    struct files *files = &daemon->files;
-    const bool is_foreign = was_committed_without_us(daemon, member);
-    struct config_version theirs;
+/* Pass the promised configuration to earlier_proposal.c. `parsed` is scratch space. */
+static void receive_promised_config(struct daemon *daemon, const struct member *member,
+                                    const struct wire_file *file, struct config_version *parsed) {
+    daemon->files.promised = 0; /* one attempt per request */
+    if (daemon_parse_member_config(daemon, member, file, parsed)) {
+        config_version_move(&daemon->files.found, parsed);
+        daemon->due.proposal = true;
+        daemon->proposals.check_next = daemon->now;
+    }
+}
+
+/* Take over what the others have committed, because its lower limits must be enforced here. */
+static void keep_foreign_config(struct daemon *daemon, struct config_version *theirs) {
+    config_version_move(&daemon->configs.foreign, theirs);
+    daemon->due.ceiling = true;
+}
+
+/* Handle the file that was requested for an open mismatch. This is also the only way in which a
+ * foreign configuration arrives here. `parsed` is scratch space. */
+static void receive_mismatched_config(struct daemon *daemon, struct member *member,
+                                      const struct wire_file *file, bool is_foreign,
+                                      struct config_version *parsed) {
     char difference[1000];
 
-    note_request_for_our_file(daemon, file);
-    finish_comparison(daemon, member, file);
-
-    if (is_requested_promise(files, file)) {
-        files->promised = 0; /* one attempt per request */
-        if (daemon_parse_member_config(daemon, member, file, &theirs)) {
-            config_version_move(&files->found, &theirs);
-            daemon->due.proposal = true;
-            daemon->proposals.check_next = daemon->now;
-        }
-    }
-
-    if (!explains_mismatch(daemon, member, file, is_foreign)) {
-        return;
-    }
     member->differs.tries++;
-    if (!daemon_parse_member_config(daemon, member, file, &theirs)) {
+    if (!daemon_parse_member_config(daemon, member, file, parsed)) {
         return;
     }
 
-    /* Log nothing now if the member has the same file as the one that was just loaded here. The
-     * wait in member->differs goes on. */
+    /* If the member has the same file as the one that was just loaded here, the mismatch stays
+     * open. */
     const bool files_are_same =
-        conf_describe_differences(daemon_latest_config(daemon)->conf, theirs.conf, difference,
+        conf_describe_differences(daemon_latest_config(daemon)->conf, parsed->conf, difference,
                                   sizeof difference) == 0;
     if (!files_are_same || daemon->configs.pending.conf == NULL) {
-        log_config_mismatch(daemon, member, difference, files_are_same);
+        log_and_close_mismatch(daemon, member, difference, files_are_same);
     }
 
-    /* Keep what the others have committed, because it may have lower limits. */
     if (is_foreign) {
-        config_version_move(&daemon->configs.foreign, &theirs);
-        daemon->due.ceiling = true;
+        keep_foreign_config(daemon, parsed);
     }
-    config_version_free(&theirs);
+    config_version_free(parsed);
+}
+
+void daemon_receive_config_file(struct daemon *daemon, struct member *member,
+                                const struct wire_file *file) {
+    const bool is_foreign = was_committed_without_us(daemon, member);
+    struct config_version parsed;
+
+    note_request_for_our_file(daemon, file);
+
+    /* One file can answer all three kinds of request. */
+    finish_comparison(daemon, member, file);
+    if (is_requested_promise(&daemon->files, file)) {
+        receive_promised_config(daemon, member, file, &parsed);
+    }
+    if (explains_mismatch(daemon, member, file, is_foreign)) {
+        receive_mismatched_config(daemon, member, file, is_foreign, &parsed);
+    }
 }
 
 /* Broadcast one request that lists all members whose file this node waits for. */
@@ -259,7 +287,7 @@ static void request_member_config_files(struct daemon *daemon) {
         (void)core_member_state(daemon->core, member->hash, &state);
 
         const bool is_being_compared =
-            member->differs.until != 0 || daemon->now < member->comparison.until;
+            mismatch_is_open(member) || comparison_awaits_file(daemon, member);
         if (is_being_compared || (files->promised != 0 && state.proposed == files->promised)) {
             wanted[wanted_count++] = member->hash;
         }
@@ -298,9 +326,9 @@ void daemon_config_exchange_tick(struct daemon *daemon) {
     struct files *files = &daemon->files;
 
     daemon_each_member(daemon, member) {
-        if (member->differs.until != 0 && daemon->now >= member->differs.until) {
-            log_config_mismatch(daemon, member, /* difference = */ NULL,
-                                /* files_are_same = */ false);
+        if (mismatch_is_open(member) && daemon->now >= member->differs.until) {
+            log_and_close_mismatch(daemon, member, /* difference = */ NULL,
+                                   /* files_are_same = */ false);
         }
     }
 

@@ -19,7 +19,10 @@
 
 #include "base/macros.h"
 
-enum { LIMIT_UNKNOWN = -1 };
+enum {
+    LIMIT_UNKNOWN = -1,         /* no rule counts the name, or no limit was stated */
+    UNLIMITED = CONF_LIMIT_MAX, /* a rule counts it without a limit; the core needs a number */
+};
 
 enum {
     IDLE_MS = 10000,       /* free a key after this time without use */
@@ -37,7 +40,7 @@ struct key_entry {
     bool observed;      /* the core knows the counter as only observed */
     bool bound;         /* the counter is pinned in the segment, at `index` */
     bool contended;     /* as last published in the segment */
-    bool removed;       /* a commit has removed its limit */
+    bool rule_is_gone;  /* a commit has removed the last rule that counts it */
 };
 
 struct counter_ids {
@@ -105,15 +108,49 @@ static struct core_limit look_up_limit(const struct ruleset *rules, const char *
         return fallback;
     }
 
-    /* The core has no unlimited counters, so use the largest limit. */
     const uint32_t window_ms = conf_padded_window_ms(match.seconds);
-    return (struct core_limit){.slots = match.limit >= 0 ? match.limit : CONF_LIMIT_MAX,
+    return (struct core_limit){.slots = match.limit >= 0 ? match.limit : UNLIMITED,
                                .observed = match.observed,
                                .window_ms = window_ms,
                                .stored = window_ms > conf_padded_window_ms(CONF_SECONDS_STORED)};
 }
 
-/* Define a counter in the core with its current and its pending limit.
+static bool is_known(int32_t limit) {
+    return limit >= 0;
+}
+
+/* Return whether a stated limit is valid, and this node's rules have no limit of their own. */
+static bool stated_limit_applies(int32_t own_limit, int32_t stated_limit) {
+    const bool has_own_limit = is_known(own_limit) && own_limit != UNLIMITED;
+    return !has_own_limit && is_known(stated_limit) && stated_limit <= UNLIMITED;
+}
+
+/* Return whether a stated limit that this node lacks must have been removed by a commit. It is not
+ * enforced any more, so exceeding it is no error. */
+static bool stated_limit_was_removed(const struct ruleset *rules,
+                                     const struct ruleset *pending_rules, int32_t stated_limit) {
+    return rules->size != 0 && pending_rules->size == 0 && stated_limit < UNLIMITED;
+}
+
+/* Return whether the pending rule set drops the counter's only limit, an override. */
+static bool only_limit_is_being_dropped(const struct ruleset *rules,
+                                        const struct ruleset *pending_rules, const char *name,
+                                        struct ruleset_match *scratch) {
+    return pending_rules->size != 0 &&
+           ruleset_resolve_counter(rules, name, scratch) == SLOTSHARE_OK &&
+           ruleset_drops_override(pending_rules, scratch);
+}
+
+/* Define a counter in the core with its current and its pending limit. The first source that has
+ * one gives each limit:
+ *
+ *     current   a limit in the current rules, the stated limit, a current rule without a limit,
+ *               the pending rules
+ *     pending   the pending rules, the current limit
+ *
+ * A redefinition states the entry's last limit. So while the current rules have no limit for the
+ * name, the entry keeps that number, and stays observed if it was. A limit in them replaces both.
+ *
  * @param stated_limit  as the sender of the name states it; used if the current rule set has none
  * @return false: no limit is known, or the core refuses it. */
 static bool define_counter_in_core(struct counter_ids *ids, uint32_t key, const char *name,
@@ -129,25 +166,19 @@ static bool define_counter_in_core(struct counter_ids *ids, uint32_t key, const 
     struct core_limit current =
         look_up_limit(&rules, name, (struct core_limit){.slots = LIMIT_UNKNOWN});
 
-    /* Where this node has no limit, use the stated one. */
-    const bool has_no_limit = current.slots < 0 || current.slots == CONF_LIMIT_MAX;
-    if (has_no_limit && stated_limit >= 0 && stated_limit <= CONF_LIMIT_MAX) {
-        /* A limit that was removed is not enforced any more, so exceeding it is no error. */
-        const bool removed =
-            rules.size != 0 && pending_rules.size == 0 && stated_limit < CONF_LIMIT_MAX;
-        current.observed = current.observed || ids->entry[key].observed || removed;
+    if (stated_limit_applies(current.slots, stated_limit)) {
+        const bool was_removed = stated_limit_was_removed(&rules, &pending_rules, stated_limit);
+        current.observed = current.observed || ids->entry[key].observed || was_removed;
         current.slots = stated_limit;
     }
 
-    /* If only one of the two rule sets counts this name, its limit stands for both. */
     const struct core_limit pending = look_up_limit(&pending_rules, name, current);
-    current = current.slots >= 0 ? current : pending;
+    current = is_known(current.slots) ? current : pending;
 
-    /* If the pending rule set drops the only limit, an override, nothing is left to divide. So stop
-     * enforcing it before the commit, which needs all members. */
+    /* Nothing is left to divide then, so stop enforcing before the commit, which needs all members.
+     */
     struct ruleset_match match;
-    if (pending_rules.size != 0 && ruleset_resolve_counter(&rules, name, &match) == SLOTSHARE_OK &&
-        ruleset_drops_override(&pending_rules, &match)) {
+    if (only_limit_is_being_dropped(&rules, &pending_rules, name, &match)) {
         current.observed = true;
     }
 
@@ -288,8 +319,8 @@ static void remove_from_core_if_limit_gone(struct counter_ids *ids, uint64_t now
     const struct ruleset rules = control_rules(ids->control);
     const struct ruleset pending = control_pending_rules(ids->control);
 
-    entry->removed = entry->name != NULL && no_rule_counts(&rules, &pending, entry, &match);
-    if (entry->removed) {
+    entry->rule_is_gone = entry->name != NULL && no_rule_counts(&rules, &pending, entry, &match);
+    if (entry->rule_is_gone) {
         core_counter_remove(ids->core, now, key);
     }
 }
@@ -319,7 +350,7 @@ void counter_ids_free_unused(struct counter_ids *ids, uint64_t now) {
         /* Repeat the removal of a counter without a limit, because a late record from a member
          * brings its account back. Admissions would then name the counter, and a restarted member,
          * which does not know it, would refuse them. */
-        if (entry->removed) {
+        if (entry->rule_is_gone) {
             remove_from_core_if_limit_gone(ids, now, key);
         }
 
