@@ -32,11 +32,11 @@ void daemon_validate_config_change(const struct daemon *daemon, const struct con
 void daemon_log_config_warnings(const struct daemon *daemon, const struct conf *conf);
 /** How to load the file. */
 struct reload_request {
-    bool asked;     /**< an operator has asked for the reload */
+    /** An operator has asked for the reload. Then this node's own file is loaded, even if another
+     * member has sent one to use instead. */
+    bool asked;
     bool no_limits; /**< load it even if it loses all limits */
-    /** Load this node's own file even if another member has sent one to use instead. It will be
-     * sent to all, so refuse one that is too large for that. */
-    bool own;
+    bool own;       /**< the file will be sent to all members, so refuse one that is too large */
 };
 
 /** Load the configuration file and its certificates. */

@@ -5,8 +5,16 @@
  * changes or an operator reloads it.
  *
  * Each push has a number, and a member accepts only one that is higher than the last. The state
- * survives a restart in three files: STATE_COMMAND has that number, STATE_PUSHED the received file,
- * and STATE_REPLACED the local text that it has replaced.
+ * survives a restart in three files, which use the two numbers of their header in their own way:
+ *
+ *     file            "epoch"                      "digest"                text
+ *     STATE_COMMAND   the last push number         push.sent_hash          none
+ *     STATE_PUSHED    the hash of the local file   that of the text        the received file
+ *     STATE_REPLACED  unused                       unused                  the replaced local text
+ *
+ * push.used says that the file that was loaded last is STATE_PUSHED, not the local one. The start
+ * and each reload of a valid file set it, from daemon_replace_file_by_pushed_one(). A reload that
+ * an operator has asked for clears it.
  */
 #include "bridge/daemon/config/push.h"
 
@@ -24,10 +32,44 @@ enum {
     COPIES = 3,        /* how often the file is sent even if all members have its digest */
     NODE_BITS = 20,    /* the low bits of a push number, which come from the sender's hash */
     NUMBER_BITS = 64,
-    NOT_SENDING = 0, /* as push.sent, which otherwise is the hash of the file */
+    NOT_SENDING = 0, /* as push.sent_hash, which otherwise is the hash of the file */
 };
 
+/* ---- state files ---- */
+
+/* Note the last command, also for after a restart.
+ * @param sent_hash  of the file that this node sends for it, or NOT_SENDING */
+static void store_push_command(struct daemon *daemon, uint64_t number, uint64_t sent_hash) {
+    daemon->push.number = number;
+    daemon->push.sent_hash = sent_hash;
+    (void)daemon_store_state(daemon, STATE_COMMAND, number,
+                             sent_hash != NOT_SENDING ? sent_hash : STATE_NUMBER_UNUSED, "", 0);
+}
+
+static uint64_t saved_push_number(const struct state_saved *command) {
+    return command->epoch;
+}
+
+static uint64_t saved_sent_hash(const struct state_saved *command) {
+    return command->digest != STATE_NUMBER_UNUSED ? command->digest : NOT_SENDING;
+}
+
+/* Return whether the local file has changed since STATE_PUSHED has replaced it. */
+static bool was_edited_since_push(const struct config_version *local,
+                                  const struct state_saved *pushed) {
+    const uint64_t replaced_hash = pushed->epoch;
+    return replaced_hash != name_hash(local->text, local->file_size);
+}
+
 /* ---- sending ---- */
+
+static bool is_sending(const struct push *push) {
+    return push->sent_hash != NOT_SENDING;
+}
+
+static void stop_sending(struct daemon *daemon) {
+    store_push_command(daemon, daemon->push.number, NOT_SENDING);
+}
 
 static uint64_t hash_of_last_loaded_file(const struct daemon *daemon) {
     const struct config_version *loaded = daemon_last_loaded_config(daemon);
@@ -45,15 +87,6 @@ static uint64_t next_push_number(const struct daemon *daemon) {
     return (MAX(wall_s, after_last) << NODE_BITS) | tie_breaker;
 }
 
-/* Note the last command, also for after a restart.
- * @param sent  hash of the file that this node sends for it, or NOT_SENDING */
-static void store_push_command(struct daemon *daemon, uint64_t number, uint64_t sent) {
-    daemon->push.number = number;
-    daemon->push.sent = sent;
-    (void)daemon_store_state(daemon, STATE_COMMAND, number,
-                             sent != NOT_SENDING ? sent : STATE_NUMBER_UNUSED, "", 0);
-}
-
 void daemon_push_begin(struct daemon *daemon) {
     daemon->push.next = daemon->now;
     daemon->push.copies = COPIES;
@@ -66,8 +99,8 @@ void daemon_push_resume(struct daemon *daemon) {
 
     /* A damaged file is no reason not to start. */
     (void)state_load(daemon->state, STATE_COMMAND, &saved, NULL, 0);
-    daemon->push.number = saved.epoch;
-    daemon->push.sent = saved.digest != STATE_NUMBER_UNUSED ? saved.digest : NOT_SENDING;
+    daemon->push.number = saved_push_number(&saved);
+    daemon->push.sent_hash = saved_sent_hash(&saved);
     free(saved.whole);
 }
 
@@ -86,39 +119,63 @@ static bool member_lacks_config(const struct daemon *daemon, const struct member
     return state.proposed != 0 || state.epoch_digest != digest;
 }
 
-/* Send the file until it is committed, because a host that is down now returns with another one. */
-void daemon_push_tick(struct daemon *daemon) {
-    const struct config_version *latest = daemon_latest_config(daemon);
-    struct push *push = &daemon->push;
+/* Return whether copies are left to send, or a member lacks the configuration. */
+static bool copy_is_needed(const struct daemon *daemon, const struct config_version *latest) {
+    bool is_needed = daemon->push.copies > 0;
 
-    if (push->sent == NOT_SENDING || daemon->now < push->next) {
-        return;
-    }
-    push->next = daemon->now + RESEND_MS;
-
-    bool is_needed = push->copies > 0;
     daemon_each_member(daemon, member) {
         if (!is_needed) {
             is_needed = member_lacks_config(daemon, member, latest->digest);
         }
     }
+    return is_needed;
+}
 
-    const bool is_superseded = push->sent != hash_of_last_loaded_file(daemon);
-    if (is_superseded || (!is_needed && daemon->configs.pending.conf == NULL)) {
-        store_push_command(daemon, push->number, NOT_SENDING); /* the push has ended */
-    } else if (is_needed && daemon->configs.queued.conf == NULL) {
-        if (push->copies > 0) {
-            push->copies -= 1;
+static void send_copy(struct daemon *daemon) {
+    struct push *push = &daemon->push;
+
+    if (push->copies > 0) {
+        push->copies -= 1;
+    }
+    daemon_send_config_file(daemon, push->number);
+}
+
+/* Send the file until it is committed, because a host that is down now returns with another one. */
+void daemon_push_tick(struct daemon *daemon) {
+    const struct config_version *latest = daemon_latest_config(daemon);
+    struct push *push = &daemon->push;
+
+    if (!is_sending(push) || daemon->now < push->next) {
+        return;
+    }
+    push->next = daemon->now + RESEND_MS;
+
+    const bool is_needed = copy_is_needed(daemon, latest);
+    const bool is_superseded = push->sent_hash != hash_of_last_loaded_file(daemon);
+    if (is_superseded) {
+        stop_sending(daemon);
+        return;
+    }
+
+    if (is_needed) {
+        /* Only the latest configuration can be sent, and a queued file is not that yet. */
+        const bool is_queued = daemon->configs.queued.conf != NULL;
+        if (!is_queued) {
+            send_copy(daemon);
         }
-        daemon_send_config_file(daemon, push->number);
+        return;
+    }
+
+    const bool is_committed = daemon->configs.pending.conf == NULL;
+    if (is_committed) {
+        stop_sending(daemon);
     }
 }
 
 /* ---- receiving ---- */
 
-/* Store a member's file without its runtime changes. The hash of this node's own file takes the
- * place of the epoch, so that a later edit of that file is noticed. @return 0; -1: error says
- * why */
+/* Store a member's file without its runtime changes. The hash of this node's own file is stored
+ * with it, for was_edited_since_push(). @return 0; -1: error says why */
 static int store_pushed_file(struct daemon *daemon, const struct config_version *theirs,
                              char *error, size_t size) {
     const struct conf_changes none = {0};
@@ -192,8 +249,7 @@ bool daemon_replace_file_by_pushed_one(struct daemon *daemon, struct config_vers
     char error[1024];
     const int load_result = state_load(daemon->state, STATE_PUSHED, &saved, error, sizeof error);
 
-    /* The stored epoch is the hash of the local file that was replaced. */
-    if (load_result == STATE_LOAD_OK && saved.epoch != name_hash(file->text, file->file_size)) {
+    if (load_result == STATE_LOAD_OK && was_edited_since_push(file, &saved)) {
         free(saved.whole);
         return false;
     }

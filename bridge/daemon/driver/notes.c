@@ -18,6 +18,12 @@
  *     MASK                                 the members that are offline
  *     bounds 1 AT_BASE_SHARE AGE REPORTED  the version of this format, a mask, milliseconds, 0 or 1
  *     BOUND NAME                           for each counter, the bound on their usage
+ *
+ * The header of STATE_OFFLINE has the note's id in the place of a digest.
+ *
+ * daemon->notes is a cache of both files, which saves writes. daemon_notes_load() fills it, and a
+ * core that starts reads it. Its offline_id is the last note that was handled, even if storing that
+ * has failed. Its other fields change only when STATE_NOTES was written.
  */
 #include <inttypes.h>
 #include <stdlib.h>
@@ -43,6 +49,22 @@ enum {
     NOTES_LINE_SIZE = 64,
     NOTES_TEXT_SIZE = NOTES_LINE_SIZE * (CORE_MEMBERS_MAX + 1), /* "served", and each "vacant" */
 };
+
+static uint64_t saved_offline_id(const struct state_saved *offline_file) {
+    return offline_file->digest;
+}
+
+static bool confirms_offline_note(const struct core_notes *notes) {
+    return notes->offline_id != NO_OFFLINE_NOTE;
+}
+
+/* Note the id in the cache. @return true: the last call had another one */
+static bool update_cached_offline_id(struct core_notes *cache, uint64_t offline_id) {
+    const bool changed = offline_id != cache->offline_id;
+
+    cache->offline_id = offline_id;
+    return changed;
+}
 
 /* Write STATE_OFFLINE with all its lines. @return false: it was not stored */
 static bool store_offline_note_with_bounds(struct daemon *daemon, const struct core_notes *notes) {
@@ -88,27 +110,29 @@ static void withdraw_confirmation(struct daemon *daemon) {
 }
 
 /* Rule 56: a member confirms an offline note by storing it, and withdraws that confirmation before
- * it acts on a message from a listed member. */
+ * it acts on a message from a listed member. The first case that applies and succeeds counts:
+ * - The note has all its bounds: store it with them.
+ * - It is the same note as before: what is on the disk still holds.
+ * - It is another note: store only its members.
+ * - There is none, or it cannot be stored: remove the former one. */
 static void store_offline_note_confirmation(struct daemon *daemon, const struct core_notes *notes) {
-    char text[32];
-    const int size = snprintf(text, sizeof text, "%" PRIu64 "\n", notes->offline_members);
-    const bool changed = notes->offline_id != daemon->notes.offline_id;
+    char members[32];
+    const int size = snprintf(members, sizeof members, "%" PRIu64 "\n", notes->offline_members);
+    const bool changed = update_cached_offline_id(&daemon->notes, notes->offline_id);
 
-    daemon->notes.offline_id = notes->offline_id;
-    const bool has_bounds = notes->offline_id != NO_OFFLINE_NOTE && notes->offline_complete;
-    if (has_bounds && store_offline_note_with_bounds(daemon, notes)) {
+    if (confirms_offline_note(notes) && notes->offline_complete &&
+        store_offline_note_with_bounds(daemon, notes)) {
         return;
     }
     if (!changed) {
-        return; /* what is on the disk still holds */
+        return;
     }
-
-    /* The former confirmation must go, also if the new one cannot be stored without its bounds. */
-    const bool is_withdrawn = notes->offline_id == NO_OFFLINE_NOTE;
-    if (is_withdrawn || state_store(daemon->state, STATE_OFFLINE, notes->epoch, notes->offline_id,
-                                    text, (size_t)size, NULL, 0) != 0) {
-        withdraw_confirmation(daemon);
+    if (confirms_offline_note(notes) &&
+        state_store(daemon->state, STATE_OFFLINE, notes->epoch, notes->offline_id, members,
+                    (size_t)size, NULL, 0) == 0) {
+        return;
     }
+    withdraw_confirmation(daemon);
 }
 
 /* To the next bridge, notes without a checkpoint mean that the checkpoint was lost. So one must be
@@ -123,10 +147,34 @@ static bool store_first_checkpoint(const struct daemon *daemon) {
                        "", 0, NULL, 0) == 0;
 }
 
+/* The age of a quarantined part grows, so notes that have one always differ from the file. */
+static bool notes_file_is_current(const struct core_notes *cache, const struct core_notes *notes) {
+    return notes->quarantined == 0 && notes->epoch == cache->epoch &&
+           notes->served == cache->served;
+}
+
+/* Write STATE_NOTES, and then the cache. A failure is not reported, because this node can learn the
+ * same from the others again. */
+static void store_notes_file(struct daemon *daemon, const struct core_notes *notes) {
+    char text[NOTES_TEXT_SIZE];
+
+    int size = snprintf(text, sizeof text, SERVED_LABEL "%" PRIu64 "\n", notes->served);
+    for (uint32_t i = 0; i < notes->quarantined; i++) {
+        size += snprintf(text + size, sizeof text - (size_t)size,
+                         VACANT_LABEL "%" PRIu64 " %" PRIu64 " %" PRIu64 "\n",
+                         notes->quarantine_age[i].changed, notes->quarantine_age[i].uncounted,
+                         notes->quarantine_age[i].bound);
+    }
+
+    if (state_store(daemon->state, STATE_NOTES, notes->epoch, STATE_NUMBER_UNUSED, text,
+                    (size_t)size, NULL, 0) == 0) {
+        daemon->notes = *notes;
+    }
+}
+
 void daemon_notes_store(struct daemon *daemon) {
     const struct conf *committed = daemon->configs.committed.conf;
     struct core_notes notes;
-    char text[NOTES_TEXT_SIZE];
 
     core_notes(daemon->core, daemon->now, &notes);
     const bool has_quota = conf_has_quota(committed);
@@ -134,29 +182,12 @@ void daemon_notes_store(struct daemon *daemon) {
         notes.offline_id = NO_OFFLINE_NOTE;
     }
     store_offline_note_confirmation(daemon, &notes);
-    if (!has_quota) {
+    if (!has_quota || notes_file_is_current(&daemon->notes, &notes)) {
         return;
     }
 
-    /* The age of a quarantined part grows, so notes that have one always change. */
-    const bool is_unchanged = notes.quarantined == 0 && notes.epoch == daemon->notes.epoch &&
-                              notes.served == daemon->notes.served;
-    if (is_unchanged || !store_first_checkpoint(daemon)) {
-        return;
-    }
-
-    int size = snprintf(text, sizeof text, SERVED_LABEL "%" PRIu64 "\n", notes.served);
-    for (uint32_t i = 0; i < notes.quarantined; i++) {
-        size += snprintf(text + size, sizeof text - (size_t)size,
-                         VACANT_LABEL "%" PRIu64 " %" PRIu64 " %" PRIu64 "\n",
-                         notes.quarantine_age[i].changed, notes.quarantine_age[i].uncounted,
-                         notes.quarantine_age[i].bound);
-    }
-
-    /* A failure is not reported, because this node can learn the same from the others again. */
-    if (state_store(daemon->state, STATE_NOTES, notes.epoch, STATE_NUMBER_UNUSED, text,
-                    (size_t)size, NULL, 0) == 0) {
-        daemon->notes = notes;
+    if (store_first_checkpoint(daemon)) {
+        store_notes_file(daemon, &notes);
     }
 }
 
@@ -215,7 +246,7 @@ void daemon_notes_load(struct daemon *daemon) {
     free(saved.whole);
 
     if (load_for_epoch(daemon, STATE_OFFLINE, &saved)) {
-        notes->offline_id = saved.digest;
+        notes->offline_id = saved_offline_id(&saved);
         notes->offline_members = strtoull(saved.text, NULL, 10);
     } else {
         (void)state_remove_file(daemon->state, STATE_OFFLINE, NULL, 0);
@@ -301,7 +332,8 @@ void daemon_notes_restore_bounds(struct daemon *daemon) {
     /* The core takes two parallel arrays. One allocation holds the keys, and then the bounds. */
     uint32_t *key = calloc(2 * (size_t)daemon->keys_max, sizeof *key);
     if (key != NULL && strncmp(cursor, "\n" BOUNDS_LABEL, LENGTH_OF("\n" BOUNDS_LABEL)) == 0) {
-        struct core_notes notes = {.offline_id = saved.digest, .offline_complete = true};
+        struct core_notes notes = {.offline_id = saved_offline_id(&saved),
+                                   .offline_complete = true};
         uint32_t *bound = key + daemon->keys_max;
         parse_bounds_header(cursor + LENGTH_OF("\n" BOUNDS_LABEL), &cursor, &notes);
 

@@ -12,6 +12,11 @@
  * - With a session, raise it to what the other members leave unused, once their usage is known.
  * - Lift it when all members have had the time to drain. If their usage is known, an idle counter
  *   or a new grant can lift it earlier.
+ *
+ * Each counter has its own ceiling, but all share two times in daemon->throttles:
+ * - ceiling_set_at: when any ceiling was last set. All waits count from then, so a new ceiling on
+ *   one counter also delays the raising and lifting of the others.
+ * - session_seen_at: when a review last found a session with the present coordinator.
  */
 #include "bridge/daemon/driver/throttle_ceiling.h"
 
@@ -42,7 +47,7 @@ static bool usage_is_missing(const struct member *member, const struct usage_mem
 /* Return whether the usage of all members is known, or the silent ones have had the time to drain.
  * Until then, a new coordinator may be dividing the part of a member that has not joined. */
 static bool usage_of_all_members_is_known(const struct daemon *daemon) {
-    bool all_known = daemon->now >= daemon->throttles.held_at + USAGE_GOSSIP_MS;
+    bool all_known = daemon->now >= daemon->throttles.ceiling_set_at + USAGE_GOSSIP_MS;
 
     daemon_each_member(daemon, member) {
         const struct usage_member_state state = usage_member_state(daemon->totals, member->place);
@@ -50,12 +55,19 @@ static bool usage_of_all_members_is_known(const struct daemon *daemon) {
             all_known = false;
         }
     }
-    return all_known || daemon->now >= daemon->throttles.held_at + time_until_drained_ms(daemon);
+    return all_known ||
+           daemon->now >= daemon->throttles.ceiling_set_at + time_until_drained_ms(daemon);
 }
 
 static void cap_counter_at_current_share(struct daemon *daemon, uint32_t index) {
     control_ceiling_set_to_current_share(daemon->control, index);
-    daemon->throttles.held_at = daemon->now;
+    daemon->throttles.ceiling_set_at = daemon->now;
+}
+
+/* A member that is cut off computes its reserve from the throttled limit. */
+static void cap_counter_at_reserve(struct daemon *daemon, uint32_t index) {
+    control_ceiling_set_to_reserve(daemon->control, index);
+    daemon->throttles.ceiling_set_at = daemon->now;
 }
 
 void daemon_update_ceiling_for_new_share(struct daemon *daemon, uint32_t index, int32_t share) {
@@ -63,7 +75,7 @@ void daemon_update_ceiling_for_new_share(struct daemon *daemon, uint32_t index, 
         cap_counter_at_current_share(daemon, index);
         return;
     }
-    if (share < 0 || daemon->now < daemon->throttles.held_at + daemon->timers.session) {
+    if (share < 0 || daemon->now < daemon->throttles.ceiling_set_at + daemon->timers.session) {
         return;
     }
 
@@ -104,11 +116,11 @@ static void relax_ceiling(struct daemon *daemon, const struct throttle_entry *th
     const uint64_t window_ms = control_ceiling_window_ms(daemon->control, index);
     const bool knows_usage = usage_of_all_members_is_known(daemon);
 
-    throttles->admitted_at = daemon->now;
+    throttles->session_seen_at = daemon->now;
 
     /* After the drain time and one window, no node has more in use than its share, so the shares
      * are safe again. */
-    const bool has_drained = daemon->now >= throttles->held_at + drain_ms + window_ms;
+    const bool has_drained = daemon->now >= throttles->ceiling_set_at + drain_ms + window_ms;
     if (has_drained || (knows_usage && control_throttled_counter_is_idle(daemon->control, index))) {
         control_ceiling_lift(daemon->control, index);
     } else if (knows_usage) {
@@ -117,22 +129,30 @@ static void relax_ceiling(struct daemon *daemon, const struct throttle_entry *th
     }
 }
 
-void daemon_review_throttle_ceiling(struct daemon *daemon, const struct throttle_entry *throttle) {
+/* An earlier bridge may have left ceilings, so the first review starts both waits. */
+static void start_waits_at_first_review(struct daemon *daemon) {
     struct throttles *throttles = &daemon->throttles;
+    const bool is_first_review = throttles->session_seen_at == 0;
+
+    if (is_first_review) {
+        throttles->ceiling_set_at = daemon->now;
+        throttles->session_seen_at = daemon->now;
+    }
+}
+
+static bool is_cut_off(const struct daemon *daemon, uint64_t drain_ms) {
+    return daemon->now >= daemon->throttles.session_seen_at + drain_ms + daemon->timers.session;
+}
+
+void daemon_review_throttle_ceiling(struct daemon *daemon, const struct throttle_entry *throttle) {
     const uint32_t index = throttle->index;
     const uint64_t drain_ms = time_until_drained_ms(daemon);
 
-    if (throttles->admitted_at == 0) { /* an earlier bridge may have left ceilings */
-        throttles->held_at = daemon->now;
-        throttles->admitted_at = daemon->now;
-    }
-
+    start_waits_at_first_review(daemon);
     if (has_session_with_coordinator(daemon)) {
         relax_ceiling(daemon, throttle, index, drain_ms);
-    } else if (daemon->now >= throttles->admitted_at + drain_ms + daemon->timers.session) {
-        /* A member that is cut off computes its reserve from the throttled limit. */
-        control_ceiling_set_to_reserve(daemon->control, index);
-        throttles->held_at = daemon->now;
+    } else if (is_cut_off(daemon, drain_ms)) {
+        cap_counter_at_reserve(daemon, index);
     } else {
         cap_counter_at_current_share(daemon, index);
     }

@@ -8,8 +8,14 @@
  * The coordinator then adds it. If that is not committed within JOIN_S, the coordinator withdraws
  * the change, because it holds up all others.
  *
- * To leave, such a node waits for its last connections when its bridge shuts down, removes itself,
- * and waits until all members have committed that. If they do not in time, it adds itself again.
+ * Such a node leaves when its bridge shuts down, in these stages (daemon->joins):
+ *
+ *     stage     event                                                  next
+ *     STAYING   a signal arrives, and a removal can be committed       CLOSING
+ *     CLOSING   its last connection has ended, and it removes itself   REMOVING
+ *               CONNECTIONS_END_MS pass, or the removal is refused     shut down as a member
+ *     REMOVING  all members have committed the removal                 shut down
+ *               LEAVE_MS pass; unless removed, it adds itself again    shut down
  *
  * No file names these nodes, so the entry CONF_LISTED_IN_FILE, "as the file says", removes one.
  */
@@ -140,18 +146,23 @@ static bool is_overdue_joiner(const struct daemon *daemon, const struct conf *co
            node_may_auto_join(committed, entry->name, /* url = */ NULL);
 }
 
-/* Remove a node that has not joined in time, because it has ended or has another file. This also
- * notes when each entry was first seen, for change_age_seconds().
+/* Start the time that change_age_seconds() takes as the entry's least age. */
+static void note_when_first_seen(const struct daemon *daemon, struct conf_node *entry) {
+    if (entry->known == 0) {
+        entry->known = daemon->now;
+    }
+}
+
+/* Note when each entry was first seen, up to the first node that has not joined in time, because it
+ * has ended or has another file. Remove that node. Later entries wait for the next poll.
  * @return true: one was removed */
-static bool remove_overdue_joiner(struct daemon *daemon) {
+static bool review_joiners(struct daemon *daemon) {
     const struct conf *committed = daemon->configs.committed.conf;
 
     for (uint32_t i = 0; i < daemon->changes.now.nodes; i++) {
         struct conf_node *entry = &daemon->changes.now.node[i];
-        if (entry->known == 0) {
-            entry->known = daemon->now;
-        }
 
+        note_when_first_seen(daemon, entry);
         if (is_overdue_joiner(daemon, committed, entry)) {
             char name[SLOTSHARE_BINDING_MAX + 1];
             memcpy(name, entry->name, sizeof name);
@@ -200,7 +211,7 @@ void daemon_auto_join_tick(struct daemon *daemon) {
         return;
     }
 
-    const bool has_removed = remove_overdue_joiner(daemon);
+    const bool has_removed = review_joiners(daemon);
     if (has_removed || !all_members_in_contact(daemon)) {
         return;
     }
@@ -215,6 +226,34 @@ void daemon_auto_join_tick(struct daemon *daemon) {
 }
 
 /* ---- leaving ---- */
+
+static bool has_begun_leaving(const struct joins *joins) {
+    return joins->step_deadline != 0;
+}
+
+static bool has_requested_removal(const struct joins *joins) {
+    return joins->removing;
+}
+
+static bool stage_has_time_left(const struct daemon *daemon) {
+    return daemon->now < daemon->joins.step_deadline;
+}
+
+static void enter_closing_stage(struct daemon *daemon) {
+    daemon->joins.step_deadline = daemon->now + CONNECTIONS_END_MS;
+}
+
+/* Ask the others to remove this node. @return false: that was refused */
+static bool enter_removing_stage(struct daemon *daemon, const char *self) {
+    struct joins *joins = &daemon->joins;
+
+    joins->step_deadline = daemon->now + LEAVE_MS;
+    /* No file names this node, so "as in the file" removes it. If the list of changed nodes is
+     * full, such an entry can be dropped. */
+    joins->removing = change_member_list(daemon, self, CONF_LISTED_IN_FILE, /* url = */ "",
+                                         "the bridge of this host ends");
+    return joins->removing;
+}
 
 static bool host_holds_slots(struct daemon *daemon) {
     struct slotshare_segment_stat stat;
@@ -255,52 +294,47 @@ static bool removal_can_be_committed(const struct daemon *daemon) {
 }
 
 bool daemon_leave_begin(struct daemon *daemon) {
-    if (daemon->joins.until != 0) {
+    if (has_begun_leaving(&daemon->joins)) {
         return true; /* some service managers send the signal twice */
     }
     if (!has_joined_by_itself(daemon) || !removal_can_be_committed(daemon)) {
         return false;
     }
 
-    daemon->joins.until = daemon->now + CONNECTIONS_END_MS;
+    enter_closing_stage(daemon);
     return true;
 }
 
-/* Wait for the last connections, and then ask the others to remove this node.
- * @return false: give up, so this node stays a member */
-static bool request_removal_when_idle(struct daemon *daemon, const char *self) {
-    struct joins *joins = &daemon->joins;
-
+/* This and the next function return false when the bridge should shut down. */
+static bool continue_closing_stage(struct daemon *daemon, const char *self) {
     if (host_holds_slots(daemon)) {
-        return daemon->now < joins->until;
+        return stage_has_time_left(daemon);
     }
-
-    joins->until = daemon->now + LEAVE_MS;
-    /* No file names this node, so "as in the file" removes it. If the list of changed nodes is
-     * full, such an entry can be dropped. */
-    joins->removing = change_member_list(daemon, self, CONF_LISTED_IN_FILE, /* url = */ "",
-                                         "the bridge of this host ends");
-    return joins->removing;
+    return enter_removing_stage(daemon, self);
 }
 
-bool daemon_leave_continue(struct daemon *daemon) {
+static bool continue_removing_stage(struct daemon *daemon, const char *self) {
     struct joins *joins = &daemon->joins;
-    const char *self = daemon->conf->node;
     char url[CONF_URL_MAX + 1];
 
-    if (!joins->removing) {
-        return request_removal_when_idle(daemon, self);
-    }
-
     joins->left = !is_member(daemon->configs.committed.conf, self);
-    if (daemon->now < joins->until) {
+    if (stage_has_time_left(daemon)) {
         return !joins->left || !removal_is_committed(daemon);
     }
 
-    /* The time is over. Withdraw a removal that has not been committed. */
+    /* Withdraw a removal that has not been committed. */
     if (!joins->left && node_may_auto_join(daemon->configs.committed.conf, self, url)) {
         (void)change_member_list(daemon, self, CONF_LISTED_MEMBER, url,
                                  "the others have not agreed in time");
     }
     return false;
+}
+
+bool daemon_leave_continue(struct daemon *daemon) {
+    const char *self = daemon->conf->node;
+
+    if (has_requested_removal(&daemon->joins)) {
+        return continue_removing_stage(daemon, self);
+    }
+    return continue_closing_stage(daemon, self);
 }

@@ -10,8 +10,15 @@
  * that an older list cannot bring it back.
  *
  * Each member appends the list to its file before proposing it, so a runtime change is proposed,
- * promised and committed like an edit of the file. `daemon->due` says what is left to do: `changes`
- * to propose the list, `list` to send it, and `ceiling` to enforce lower limits before the commit.
+ * promised and committed like an edit of the file. daemon_changes_tick() does what is left to do:
+ *
+ *     task                   flag         not before          set by
+ *     propose the list       due.changes  changes.load_next   propose_list_soon(), or an attempt
+ *                                                             that was refused or postponed
+ *     send the whole list    due.list     changes.send_next   send_list_soon(), or a member's
+ *                                                             checksum that differs
+ *
+ * due.ceiling makes lower_limits.c enforce the list's lower limits before their commit.
  */
 #include <stdlib.h>
 #include <string.h>
@@ -37,6 +44,22 @@ enum {
 
 /* A member's list is invalid if its version is ahead of this node's by more than this. */
 static const uint64_t version_lead_max = UINT64_C(1) << 40;
+
+/* ---- schedule work for the next tick ---- */
+
+static void send_list_soon(struct daemon *daemon) {
+    daemon->due.list = true;
+    daemon->changes.send_next = daemon->now;
+}
+
+static void propose_list_soon(struct daemon *daemon) {
+    daemon->due.changes = true;
+    daemon->changes.load_next = daemon->now;
+}
+
+static bool proposal_is_due(const struct daemon *daemon) {
+    return daemon->due.changes && daemon->now >= daemon->changes.load_next;
+}
 
 /* ---- apply changes ---- */
 
@@ -143,10 +166,10 @@ static void try_to_propose_runtime_changes(struct daemon *daemon, const char *wh
 /* ---- merge changes ---- */
 
 /* Replace the list by a copy into which `more` is merged.
- * @param before  gets the former list, which must go to roll_back_change_list() or finish_merge()
+ * @param before  gets the former list, for either roll_back_merge() or finish_merge()
  * @return positive: the list has changed; 0: it has not; negative: the merge has failed */
-static int merge_into_runtime_changes(struct changes *changes, const struct conf_changes *more,
-                                      struct conf_changes *before) {
+static int begin_merge(struct changes *changes, const struct conf_changes *more,
+                       struct conf_changes *before) {
     *before = changes->now;
     if (conf_changes_copy(&changes->now, before) != 0) {
         return -1;
@@ -154,7 +177,7 @@ static int merge_into_runtime_changes(struct changes *changes, const struct conf
     return conf_changes_merge(&changes->now, more);
 }
 
-static void roll_back_change_list(struct changes *changes, struct conf_changes *before) {
+static void roll_back_merge(struct changes *changes, struct conf_changes *before) {
     conf_changes_free(&changes->now);
     changes->now = *before;
 }
@@ -246,7 +269,7 @@ int32_t daemon_apply_local_changes(struct daemon *daemon, const struct conf_chan
     }
 
     *outcome = (struct reload_outcome){.result = RELOAD_REFUSED};
-    const bool merged = merge_into_runtime_changes(changes, made, &before) >= 0;
+    const bool merged = begin_merge(changes, made, &before) >= 0;
     if (!merged ||
         (made->nodes > 0 && conf_find_node_change(&changes->now, made->node[0].name) == NULL)) {
         config_error_add(&outcome->errors, daemon->config_path,
@@ -256,14 +279,13 @@ int32_t daemon_apply_local_changes(struct daemon *daemon, const struct conf_chan
     }
 
     if (outcome->result == RELOAD_REFUSED) {
-        roll_back_change_list(changes, &before);
+        roll_back_merge(changes, &before);
     } else {
         daemon_audit_changes(daemon, made, &before, former_limit);
         finish_merge(daemon, &before);
         daemon->due.changes = outcome->result == RELOAD_LATER;
         daemon_enforce_queued_lower_limits(daemon);
-        daemon->due.list = true;
-        changes->send_next = daemon->now;
+        send_list_soon(daemon);
     }
 
     log_outcome_of_runtime_changes(daemon, outcome, why);
@@ -334,16 +356,15 @@ static const char *merge_member_changes(struct daemon *daemon, struct conf_chang
 
     daemon_set_override_end_times(daemon, received);
     conf_changes_expire_tombstones(received, daemon->now + FORGOTTEN_SOON_MS);
-    const int merged = merge_into_runtime_changes(changes, received, &before);
+    const int merged = begin_merge(changes, received, &before);
     if (merged < 0) {
-        roll_back_change_list(changes, &before);
+        roll_back_merge(changes, &before);
         return "out of memory, or too many overrides";
     }
 
     if (merged > 0) {
         undrain_last_node(daemon);
-        daemon->due.changes = true;
-        changes->load_next = daemon->now;
+        propose_list_soon(daemon);
         daemon->due.ceiling = true;
     }
 
@@ -420,8 +441,7 @@ static void propose_new_opening_hours(struct daemon *daemon) {
         changes->now.version = 1; /* so that the minute is written */
     }
     daemon->due.ceiling = true;
-    daemon->due.list = true;
-    changes->send_next = daemon->now;
+    send_list_soon(daemon);
     try_to_propose_runtime_changes(daemon, "hours begin or end");
 }
 
@@ -452,10 +472,9 @@ void daemon_changes_tick(struct daemon *daemon) {
 
     const char *why = end_timed_changes(daemon);
     if (why != NULL) {
-        daemon->due.list = true;
-        changes->send_next = daemon->now;
-    } else if (daemon->due.changes && daemon->now >= changes->load_next) {
-        why = "received from a member";
+        send_list_soon(daemon);
+    } else if (proposal_is_due(daemon)) {
+        why = "received from a member"; /* also for the retry of a local change */
     }
     if (why != NULL) {
         try_to_propose_runtime_changes(daemon, why);

@@ -27,15 +27,38 @@ enum {
     HOUR_MINUTES = 60,
 };
 
-/* Return whether the list of parts is that of the committed epoch, and has ended no quarantine yet.
- * Its version is twice the epoch, plus 1 after such an end: conf_record_members_sharing_rates(). */
+/* Return the parts_version of an epoch in which no quarantine has ended. The first end adds 1: see
+ * encode_parts_version() in conf/overrides/rate_parts.c. */
+static uint64_t initial_parts_version(uint64_t epoch) {
+    return 2 * epoch;
+}
+
 static bool parts_are_as_committed(const struct daemon *daemon) {
-    return daemon->changes.now.parts_version == 2 * daemon->configs.epoch;
+    return daemon->changes.now.parts_version == initial_parts_version(daemon->configs.epoch);
+}
+
+/* End the quarantines that are over, in the runtime changes. @return false: there are none */
+static bool end_ready_quarantines(struct daemon *daemon, const struct conf *committed) {
+    /* Rule 55: a quarantine can end early, but only after the windows of the short rate limits,
+     * which are not handed over. */
+    const struct conf_windows windows = conf_longest_rate_windows(committed);
+    const uint64_t short_window_ms = conf_padded_window_ms(windows.unstored);
+
+    /* Do not propose just after a drain, when the host may be about to go down. */
+    const uint64_t min_wait_ms = (uint64_t)WAIT_SESSIONS * daemon->timers.session;
+
+    const uint64_t ended_parts = core_quarantines_ready_to_end(
+        daemon->core, daemon->now, conf_padded_window_ms(windows.longest),
+        MAX(short_window_ms, min_wait_ms));
+
+    /* Without an ended part, parts_version does not rise, so this call changes nothing. */
+    conf_record_members_sharing_rates(&daemon->changes.now, committed, daemon->configs.epoch,
+                                      ended_parts);
+    return ended_parts != 0;
 }
 
 bool daemon_end_quarantines(struct daemon *daemon) {
     const struct conf *committed = daemon->configs.committed.conf;
-    struct changes *changes = &daemon->changes;
     struct core_member_state state;
 
     if (committed == NULL || committed->quarantined_count == 0) {
@@ -45,23 +68,14 @@ bool daemon_end_quarantines(struct daemon *daemon) {
         return false;
     }
 
+    /* A silent member would delay the commit, and the shares are capped until then. */
     daemon_each_member(daemon, member) {
         if (!member->self && core_member_state(daemon->core, member->hash, &state) &&
             !daemon_has_recent_contact(daemon, &state)) {
             return false;
         }
     }
-
-    /* Rule 55: a quarantine can end early, but only after the windows of the short rate limits,
-     * which are not handed over. */
-    const struct conf_windows windows = conf_longest_rate_windows(committed);
-    const uint64_t short_window_ms = conf_padded_window_ms(windows.unstored);
-    const uint64_t min_wait_ms = (uint64_t)WAIT_SESSIONS * daemon->timers.session;
-    const uint64_t ended_parts = core_quarantines_ready_to_end(
-        daemon->core, daemon->now, conf_padded_window_ms(windows.longest),
-        MAX(short_window_ms, min_wait_ms));
-    conf_record_members_sharing_rates(&changes->now, committed, daemon->configs.epoch, ended_parts);
-    return ended_parts != 0;
+    return end_ready_quarantines(daemon, committed);
 }
 
 bool daemon_end_expired_overrides(struct daemon *daemon) {
@@ -130,27 +144,37 @@ static bool ceiling_is_outdated(const struct changes *changes, const struct conf
            hours_differ_between_minutes(conf, changes->ceiling_minute, changes->now.minute);
 }
 
-bool daemon_advance_clock_for_opening_hours(struct daemon *daemon) {
-    struct changes *changes = &daemon->changes;
-    const struct conf *conf = daemon_latest_config(daemon)->conf;
+static bool hours_check_is_due(const struct daemon *daemon, const struct conf *conf) {
+    return conf != NULL && daemon->now >= daemon->changes.hours_next &&
+           hours_any_limit_has_schedule(conf);
+}
 
-    follow_wall_clock(changes, daemon->now);
-    if (conf == NULL || daemon->now < changes->hours_next || !hours_any_limit_has_schedule(conf)) {
-        return false;
-    }
-
-    changes->hours_next = daemon->now + HOURS_CHECK_MS;
-    if (ceiling_is_outdated(changes, conf)) {
-        daemon->due.ceiling = true;
-    }
-
+/* Return whether other hours should be open than in `conf`, and no proposal is due anyway. This
+ * changes nothing. */
+static bool hours_need_proposal(const struct daemon *daemon, const struct conf *conf) {
     const uint32_t wanted_minute = daemon_time_for_proposed_opening_hours(daemon, conf);
     if (daemon->due.changes) {
         return false;
     }
 
     const uint32_t proposed_minute = conf->changes.minute;
-    return proposed_minute == 0
-               ? wanted_minute != 0
-               : hours_differ_between_minutes(conf, proposed_minute, wanted_minute);
+    const bool has_no_minute = proposed_minute == 0;
+    return has_no_minute ? wanted_minute != 0
+                         : hours_differ_between_minutes(conf, proposed_minute, wanted_minute);
+}
+
+bool daemon_advance_clock_for_opening_hours(struct daemon *daemon) {
+    struct changes *changes = &daemon->changes;
+    const struct conf *conf = daemon_latest_config(daemon)->conf;
+
+    follow_wall_clock(changes, daemon->now);
+    if (!hours_check_is_due(daemon, conf)) {
+        return false;
+    }
+    changes->hours_next = daemon->now + HOURS_CHECK_MS;
+
+    if (ceiling_is_outdated(changes, conf)) {
+        daemon->due.ceiling = true;
+    }
+    return hours_need_proposal(daemon, conf);
 }
