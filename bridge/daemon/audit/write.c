@@ -60,12 +60,48 @@ static json_t *make_audit_entry(const char *kind, const char *of, const char *no
                      kind, "of", text_to_json_string(of), "node", text_to_json_string(node));
 }
 
+/* Where a struct conf_override comes from decides the node and the id of its entry:
+ *
+ *     origin           node            unique number in the id
+ *     unstamped        this one        its end and its limit
+ *     of a section     last.author     last.version
+ *     throttle         lowered.node    last.version
+ *     ended throttle   this one        last.version
+ *
+ * Whatever the origin, the kind of the entry is "clear" if the override has ended, "reply" if it is
+ * a back-off, and otherwise "override".
+ */
+enum override_origin {
+    ORIGIN_UNSTAMPED, /* as the overrides of a single host are */
+    ORIGIN_SECTION,
+    ORIGIN_THROTTLE,
+    ORIGIN_ENDED_THROTTLE,
+};
+
+static bool has_stamp(const struct conf_override *override) {
+    return override->last.version != 0;
+}
+
+static bool is_throttle(const struct conf_override *override) {
+    return override->counter[0] != '\0';
+}
+
+static enum override_origin origin_of_override(const struct conf_override *override) {
+    if (!has_stamp(override)) {
+        return ORIGIN_UNSTAMPED;
+    }
+    if (!is_throttle(override)) {
+        return ORIGIN_SECTION;
+    }
+    return override->over ? ORIGIN_ENDED_THROTTLE : ORIGIN_THROTTLE;
+}
+
 /* Write the name of the counter that an override is for. A throttle names its counter itself.
  * @param out  SLOTSHARE_COUNTER_MAX + 1 bytes */
 static void format_counter_name(const struct conf_override *override, char *out) {
     name_of_section_counter(override->scope, override->binding, override->name, override->option,
                             out);
-    if (override->counter[0] != '\0') {
+    if (is_throttle(override)) {
         memcpy(out, override->counter, sizeof override->counter);
     }
 }
@@ -73,26 +109,29 @@ static void format_counter_name(const struct conf_override *override, char *out)
 /* Return the node on which an override or a throttle was made, or was ended. */
 static const char *author_of_override(const struct daemon *daemon,
                                       const struct conf_override *override) {
-    const bool is_throttle = override->counter[0] != '\0';
+    const enum override_origin origin = origin_of_override(override);
 
-    if (override->last.version == 0 || (is_throttle && override->over)) {
-        return daemon->conf->node;
+    if (origin == ORIGIN_SECTION) {
+        return override->last.author;
     }
-    return is_throttle ? override->lowered.node : override->last.author;
+    if (origin == ORIGIN_THROTTLE) {
+        return override->lowered.node;
+    }
+    return daemon->conf->node;
 }
 
-/* Return the number that makes the id of an entry unique: the version in its stamp. A single host
- * has no stamps, so its overrides are distinguished by their end and their limit. */
+/* Return the number that makes the id of an entry unique. */
 static uint64_t unique_number_of_override(const struct conf_override *override) {
     enum { LIMIT_BITS = 21 }; /* more than CONF_LIMIT_MAX has */
-    if (override->last.version != 0) {
+    if (has_stamp(override)) {
         return override->last.version;
     }
     return (override->until << LIMIT_BITS) ^ (uint32_t) override->limit;
 }
 
-/* The version of a change is its time in seconds since 1970. */
-static json_int_t version_to_ms(uint64_t version) {
+/* The version of a change is its time in seconds since 1970. The remainder leaves any real time
+ * as it is, and keeps the product within a json_int_t. */
+static json_int_t stamp_time_ms(uint64_t version) {
     return (json_int_t)(version % UINT32_MAX * 1000);
 }
 
@@ -109,7 +148,7 @@ json_t *daemon_audit_override_entry(const struct daemon *daemon,
 
     format_counter_name(override, counter);
     set_field(entry, "counter", text_json_if_nonempty(counter));
-    set_field(entry, "at_ms", json_integer(version_to_ms(version)));
+    set_field(entry, "at_ms", json_integer(stamp_time_ms(version)));
     daemon_audit_set_author(entry, &override->note);
     if (!override->over) {
         set_field(entry, "to", json_integer(override->limit));
@@ -126,7 +165,7 @@ json_t *daemon_audit_node_entry(const struct daemon *daemon, const struct conf_n
     const char *author = version != 0 ? node->last.author : daemon->conf->node;
     json_t *entry = make_audit_entry(kind, node->name, author, version);
 
-    set_field(entry, "at_ms", json_integer(version_to_ms(version)));
+    set_field(entry, "at_ms", json_integer(stamp_time_ms(version)));
     daemon_audit_set_author(entry, &node->note);
     return entry;
 }
@@ -172,7 +211,8 @@ static int64_t next_entry_timestamp_ms(const struct audit_log *audit_log) {
     return now;
 }
 
-/* Give an entry the present time, add it to the log, and release the reference to it. */
+/* Give an entry the present time, add it to the log, and release the reference to it. While the log
+ * is not loaded, the entry is dropped. */
 static void append_audit_entry(struct daemon *daemon, json_t *entry) {
     struct auditor *auditor = daemon->auditor;
 
@@ -287,12 +327,18 @@ void daemon_audit_changes(struct daemon *daemon, const struct conf_changes *chan
     }
 }
 
-/* ---- quotas ---- */
+/* ---- quotas and paces ---- */
+
+/* Make sure that the log is loaded, by a tick. That also does any other periodic work that is due.
+ * @return false: there is no log, because the bridge does not serve yet or is out of memory */
+static bool tick_to_load_audit_log(struct daemon *daemon) {
+    daemon_audit_tick(daemon);
+    return daemon->auditor != NULL;
+}
 
 void daemon_audit_stated_usage(struct daemon *daemon, const struct ruleset_match *quota,
                                int32_t used, const struct conf_note *note) {
-    daemon_audit_tick(daemon); /* which loads the audit log first */
-    if (daemon->auditor == NULL) {
+    if (!tick_to_load_audit_log(daemon)) {
         return;
     }
 
@@ -303,11 +349,8 @@ void daemon_audit_stated_usage(struct daemon *daemon, const struct ruleset_match
     daemon_audit_append_unstamped_entry(daemon, "quota", quota->counter, fields);
 }
 
-/* ---- paces and throttles ---- */
-
 void daemon_audit_pace(struct daemon *daemon, const struct slotshare_pace_stat *pace) {
-    daemon_audit_tick(daemon); /* which loads the audit log first */
-    if (daemon->auditor == NULL) {
+    if (!tick_to_load_audit_log(daemon)) {
         return;
     }
 
@@ -316,6 +359,8 @@ void daemon_audit_pace(struct daemon *daemon, const struct slotshare_pace_stat *
                                "reply", pace->reply);
     daemon_audit_append_unstamped_entry(daemon, "reply", pace->name, fields);
 }
+
+/* ---- throttles ---- */
 
 void daemon_audit_throttle(struct daemon *daemon, const struct conf_override *throttle) {
     if (throttle->over || back_off_is_provisional(throttle)) {
@@ -344,6 +389,21 @@ static const struct conf_note *note_for_change(const struct attribution *attribu
     return &attribution->note;
 }
 
+/* Return whether an operator's throttle was ended on this node so recently that the signature of
+ * that command can still come. */
+static bool was_just_cleared_here(const struct conf_override *throttle,
+                                  const struct throttle_entry *found) {
+    if (!throttle->over || conf_override_is_back_off(throttle) || found->received) {
+        return false;
+    }
+    return throttle->last.version + SIGNATURE_DELAY_MAX_S >= (uint64_t)time(NULL);
+}
+
+/* Make a throttle name only its section, as an attribution does. */
+static void drop_counter_name(struct conf_override *throttle) {
+    throttle->counter[0] = '\0';
+}
+
 /* Record the throttles that an operator has just made or ended. The segment does not store who has
  * ended one, so that user is taken from the attribution. */
 static void audit_operator_throttles(struct daemon *daemon, const struct attribution *attribution) {
@@ -353,17 +413,14 @@ static void audit_operator_throttles(struct daemon *daemon, const struct attribu
         struct conf_override section = found.override;
         char target[CONF_SECTION_TEXT];
 
-        section.counter[0] = '\0'; /* the attribution names the section, not its counter */
+        drop_counter_name(&section);
         if (!found.received) {
             daemon_audit_throttle(daemon, &found.override);
         }
 
-        const bool was_cleared_here =
-            section.over && !conf_override_is_back_off(&section) && !found.received;
-        const bool is_recent = was_cleared_here &&
-                               section.last.version + SIGNATURE_DELAY_MAX_S >= (uint64_t)time(NULL);
-        if (is_recent && note_for_change(attribution, "clear",
-                                         conf_override_format_target(&section, target)) != NULL) {
+        if (was_just_cleared_here(&section, &found) &&
+            note_for_change(attribution, "clear", conf_override_format_target(&section, target)) !=
+                NULL) {
             found.override.note = attribution->note;
             append_audit_entry(daemon, daemon_audit_override_entry(daemon, &found.override));
         }
