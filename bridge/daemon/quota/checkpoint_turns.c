@@ -34,10 +34,14 @@ static void note_checkpoint_failure(struct daemon *daemon) {
     }
 }
 
+static bool present_limits_are_stored(const struct checkpoint *checkpoint) {
+    return checkpoint->stored != NOT_STORED;
+}
+
 static void note_new_limits(struct checkpoint *checkpoint, const struct ruleset *rules,
                             uint64_t digest) {
     if (checkpoint->window != 0) {
-        checkpoint->stale = true; /* for trim_advance_to_limit() in checkpoint.c */
+        checkpoint->stale = true; /* for trim_advance_to_limit() */
     }
     checkpoint->digest = digest;
     checkpoint->window = ruleset_shortest_quota_window(rules);
@@ -53,7 +57,7 @@ static bool needs_renewal(const struct daemon *daemon) {
     if (checkpoint->window == 0) {
         return false; /* there is no quota */
     }
-    if (checkpoint->stored == NOT_STORED) {
+    if (!present_limits_are_stored(checkpoint)) {
         return true;
     }
 
@@ -64,8 +68,7 @@ static bool needs_renewal(const struct daemon *daemon) {
            checkpoint->stored + UINT64_C(1000) * checkpoint->window / WRITES_PER_WINDOW;
 }
 
-/* Note a change of the limits, if there is one, which resets `stored` to NOT_STORED.
- * @return needs_renewal() */
+/* Note a change of the limits, if there is one. @return needs_renewal() */
 static bool follow_limits_and_check_renewal(struct daemon *daemon) {
     struct checkpoint *checkpoint = &daemon->checkpoint;
     const struct ruleset rules = control_rules(daemon->control);
@@ -97,7 +100,7 @@ void checkpoint_tick(struct daemon *daemon) {
     const uint64_t stored_before = checkpoint->stored;
 
     const bool renew = follow_limits_and_check_renewal(daemon);
-    const bool has_unstored_limits = renew && checkpoint->stored == NOT_STORED;
+    const bool has_unstored_limits = renew && !present_limits_are_stored(checkpoint);
     if (has_unstored_limits) {
         checkpoint_make_workers_await_bridge(daemon, KNOWN_WINDOWS_UNCHANGED);
     }
