@@ -39,6 +39,10 @@ enum {
 
 /* ---- the age of a single host's file ---- */
 
+static bool is_this_segment(const struct daemon *daemon, uint64_t segment_id) {
+    return segment_id == checkpoint_segment_id(daemon);
+}
+
 /* Return how many seconds ago a record was written. The result decides what is restored:
  * - AGE_IN_CLUSTER: all usage, which is aged by the downtime later.
  * - AGE_MIN_S: all usage, with the ages that the record has.
@@ -62,16 +66,25 @@ static uint64_t record_age_seconds(const struct daemon *daemon, const struct sta
         age = (int64_t)(now - written_at) / 1000 - SAME_BOOT_SLACK_S;
     }
 
-    if (record->digest == checkpoint_segment_id(daemon) || age < -CLOCK_ERROR_MAX_S) {
+    if (is_this_segment(daemon, record->digest) || age < -CLOCK_ERROR_MAX_S) {
         return AGE_UNUSABLE;
     }
     return age > 0 ? (uint64_t)age : AGE_MIN_S;
 }
 
-/* Return by how much the ages in a record have grown, from the result of record_age_seconds(). */
+/* These three functions decode a result of record_age_seconds(). */
+
+static bool age_is_usable(uint64_t age) {
+    return age != AGE_UNUSABLE;
+}
+
+static bool age_is_duration(uint64_t age) {
+    return age > AGE_MIN_S && age_is_usable(age);
+}
+
+/* Return by how much the ages in a record have grown. */
 static uint64_t elapsed_ms_for_age(uint64_t age) {
-    const bool has_aged = age > AGE_MIN_S && age != AGE_UNUSABLE;
-    return has_aged ? 1000 * age : 0;
+    return age_is_duration(age) ? 1000 * age : 0;
 }
 
 /* Return whether the result of state_load() or state_load_records() is STATE_LOAD_OK. */
@@ -178,69 +191,122 @@ enum { STATED_MS, STATED_HASH };
 enum { HOLDER_HASH, HOLDER_QUARANTINED };
 enum { INHERITED_EPOCH, INHERITED_HASH };
 
-/* Read a line about the whole checkpoint. Apart from the clock, only the lines of the last record
- * count. A line has only one keyword, so one whose further condition is false matches no later
- * branch, and is skipped like a line that is unknown. */
-static void read_header_line(struct daemon *daemon, const char *line, struct reading *reading) {
+/* The two numbers of a header line. */
+typedef uint64_t line_numbers[2];
+
+/* The line "clock" says which segment has written the record. For this segment, and in a cluster,
+ * it also replaces the `elapsed_ms` that came from record_age_seconds(). The writer puts it before
+ * all lines that have an age. */
+static void apply_clock_line(struct daemon *daemon, line_numbers *number, struct reading *reading) {
+    if (reading->is_last_record) {
+        reading->clock = (*number)[CLOCK_LINE_MS];
+    }
+    reading->same_segment = is_this_segment(daemon, (*number)[CLOCK_LINE_SEGMENT]);
+
+    /* The clock of another segment can only be compared with that of its own last record. */
+    if (daemon->conf->clustered || reading->same_segment) {
+        const uint64_t now = reading->same_segment ? control_now() : reading->clock;
+        reading->elapsed_ms = now > (*number)[CLOCK_LINE_MS] ? now - (*number)[CLOCK_LINE_MS] : 0;
+    }
+}
+
+/* The next three functions each apply one group of header lines, and use `number` to parse them.
+ * A result is false for any other line, and for one that does not apply to this host. */
+
+/* Read when the file was written, for checkpoint_age_by_downtime(). */
+static bool read_wall_time_line(struct daemon *daemon, const char *line, line_numbers *number,
+                                const struct reading *reading) {
     struct checkpoint *checkpoint = &daemon->checkpoint;
-    struct control_assumed *assumed = &checkpoint->assumed;
+
+    if (parse_header_line(line, "time", *number)) {
+        /* An earlier bridge of this segment may have aged the usage already. */
+        const bool is_first_bridge = daemon->persistent.generation == 1;
+        checkpoint->loaded_time =
+            is_first_bridge ? valid_wall_time((*number)[WALL_TIME_SECONDS]) : 0;
+        return true;
+    }
+    if (parse_header_line(line, "unaged", *number) && daemon->conf->clustered) {
+        checkpoint->loaded_time = valid_wall_time((*number)[UNAGED_SECONDS]);
+        checkpoint->loaded_at = (uint64_t)time_ms_ago((*number)[UNAGED_MS] + reading->elapsed_ms);
+        checkpoint->loaded_unaged = true;
+        return true;
+    }
+    return false;
+}
+
+/* Read for which faults usage is assumed, and which statements have ended that. */
+static bool read_assumption_line(struct control_assumed *assumed, const char *line,
+                                 line_numbers *number, struct reading *reading) {
     struct share_holders *holders = &assumed->holders;
-    uint64_t number[2];
+
+    if (parse_header_line(line, "unlisted", *number)) {
+        reading->unlisted = true;
+        return true;
+    }
+    if (parse_header_line(line, "assume-homes", *number)) {
+        assumed->base_shares = true;
+        assumed->base_shares_since = time_ms_ago((*number)[HOMES_MS] + reading->elapsed_ms);
+        assumed->no_overrides = (*number)[HOMES_PLAIN] == 1;
+        assumed->base_shares_up_to = 0;
+        holders->count = 0;
+        return true;
+    }
+    if (parse_header_line(line, "assume-up-to", *number)) {
+        assumed->base_shares_up_to = valid_seconds((*number)[UP_TO_SECONDS]);
+        return true;
+    }
+    if (parse_header_line(line, "unknown", *number) && !reading->same_segment &&
+        !reading->nothing_was_sent) {
+        const int64_t since = time_ms_ago((*number)[UNKNOWN_MS] + reading->elapsed_ms);
+        checkpoint_assume_base_shares(assumed, since, valid_seconds((*number)[UNKNOWN_SECONDS]));
+        return true;
+    }
+    if (parse_header_line(line, "stated", *number)) {
+        control_record_stated_usage(assumed, (*number)[STATED_HASH],
+                                    time_ms_ago((*number)[STATED_MS] + reading->elapsed_ms));
+        return true;
+    }
+    if (parse_header_line(line, "holder", *number) && holders->count < CONF_MEMBERS_MAX) {
+        holders->hash[holders->count] = (*number)[HOLDER_HASH];
+        holders->quarantined[holders->count++] = (*number)[HOLDER_QUARANTINED] != 0;
+        return true;
+    }
+    return false;
+}
+
+/* Read whether this member awaits its admission, and whose usage it has inherited. */
+static void read_membership_line(struct daemon *daemon, const char *line, line_numbers *number) {
+    struct checkpoint *checkpoint = &daemon->checkpoint;
+
+    if (parse_header_line(line, "unadmitted", *number)) {
+        checkpoint->unadmitted = daemon->conf->clustered;
+    } else if (parse_header_line(line, "inherited", *number) &&
+               checkpoint->inheritances < CONF_MEMBERS_MAX) {
+        checkpoint->inherited_in = (*number)[INHERITED_EPOCH];
+        checkpoint->inherited[checkpoint->inheritances++] = (*number)[INHERITED_HASH];
+    }
+}
+
+/* Read a line about the whole checkpoint. Apart from the clock, only the lines of the last record
+ * count. An unknown line is skipped. */
+static void read_header_line(struct daemon *daemon, const char *line, struct reading *reading) {
+    struct control_assumed *assumed = &daemon->checkpoint.assumed;
+    line_numbers number;
 
     if (parse_header_line(line, "clock", number)) {
-        if (reading->is_last_record) {
-            reading->clock = number[CLOCK_LINE_MS];
-        }
-        reading->same_segment = number[CLOCK_LINE_SEGMENT] == checkpoint_segment_id(daemon);
-
-        /* The clock of another segment can only be compared with that of its own last record. */
-        if (daemon->conf->clustered || reading->same_segment) {
-            const uint64_t now = reading->same_segment ? control_now() : reading->clock;
-            reading->elapsed_ms = now > number[CLOCK_LINE_MS] ? now - number[CLOCK_LINE_MS] : 0;
-        }
+        apply_clock_line(daemon, &number, reading);
         return;
     }
     if (!reading->is_last_record) {
         return;
     }
-    if (checkpoint_parse_crash_record(line, reading->elapsed_ms, assumed)) {
+
+    if (checkpoint_parse_crash_record(line, reading->elapsed_ms, assumed) ||
+        read_wall_time_line(daemon, line, &number, reading)) {
         return;
     }
-
-    if (parse_header_line(line, "time", number)) {
-        /* An earlier bridge of this segment may have aged the usage already. */
-        const bool is_first_bridge = daemon->persistent.generation == 1;
-        checkpoint->loaded_time = is_first_bridge ? valid_wall_time(number[WALL_TIME_SECONDS]) : 0;
-    } else if (parse_header_line(line, "unaged", number) && daemon->conf->clustered) {
-        checkpoint->loaded_time = valid_wall_time(number[UNAGED_SECONDS]);
-        checkpoint->loaded_at = (uint64_t)time_ms_ago(number[UNAGED_MS] + reading->elapsed_ms);
-        checkpoint->loaded_unaged = true;
-    } else if (parse_header_line(line, "unlisted", number)) {
-        reading->unlisted = true;
-    } else if (parse_header_line(line, "assume-homes", number)) {
-        assumed->base_shares = true;
-        assumed->base_shares_since = time_ms_ago(number[HOMES_MS] + reading->elapsed_ms);
-        assumed->no_overrides = number[HOMES_PLAIN] == 1;
-        assumed->base_shares_up_to = 0;
-        holders->count = 0;
-    } else if (parse_header_line(line, "assume-up-to", number)) {
-        assumed->base_shares_up_to = valid_seconds(number[UP_TO_SECONDS]);
-    } else if (parse_header_line(line, "unknown", number) && !reading->same_segment &&
-               !reading->nothing_was_sent) {
-        const int64_t since = time_ms_ago(number[UNKNOWN_MS] + reading->elapsed_ms);
-        checkpoint_assume_base_shares(assumed, since, valid_seconds(number[UNKNOWN_SECONDS]));
-    } else if (parse_header_line(line, "stated", number)) {
-        control_record_stated_usage(assumed, number[STATED_HASH],
-                                    time_ms_ago(number[STATED_MS] + reading->elapsed_ms));
-    } else if (parse_header_line(line, "holder", number) && holders->count < CONF_MEMBERS_MAX) {
-        holders->hash[holders->count] = number[HOLDER_HASH];
-        holders->quarantined[holders->count++] = number[HOLDER_QUARANTINED] != 0;
-    } else if (parse_header_line(line, "unadmitted", number)) {
-        checkpoint->unadmitted = daemon->conf->clustered;
-    } else if (parse_header_line(line, "inherited", number) &&
-               checkpoint->inheritances < CONF_MEMBERS_MAX) {
-        checkpoint->inherited_in = number[INHERITED_EPOCH];
-        checkpoint->inherited[checkpoint->inheritances++] = number[INHERITED_HASH];
+    if (!read_assumption_line(assumed, line, &number, reading)) {
+        read_membership_line(daemon, line, &number);
     }
 }
 
@@ -257,7 +323,7 @@ static void restore_usage_line(struct daemon *daemon, struct usage_line *line,
     if (reading->same_segment && usage->assumptions == 0) {
         return;
     }
-    if (line->later && reading->age == AGE_UNUSABLE) {
+    if (line->later && !age_is_usable(reading->age)) {
         return;
     }
 
@@ -392,9 +458,8 @@ static int load_file(struct daemon *daemon, struct state_records *file, char *er
 static void note_if_nothing_was_sent(struct daemon *daemon, int loaded,
                                      const struct state_record *last, bool nothing_was_sent) {
     /* What this segment has sent says nothing about the time before it. */
-    const bool has_no_earlier_usage =
-        loaded == STATE_LOAD_MISSING || loaded == STATE_DAMAGED ||
-        (last != NULL && last->digest == checkpoint_segment_id(daemon));
+    const bool has_no_earlier_usage = loaded == STATE_LOAD_MISSING || loaded == STATE_DAMAGED ||
+                                      (last != NULL && is_this_segment(daemon, last->digest));
 
     if (!has_no_earlier_usage || daemon->conf->clustered) {
         return;
@@ -409,7 +474,7 @@ static void note_if_nothing_was_sent(struct daemon *daemon, int loaded,
 static void restore_usage(struct daemon *daemon, const struct state_records *file,
                           const struct state_record *last, bool nothing_was_sent) {
     const uint64_t age = record_age_seconds(daemon, last);
-    const bool is_dated_single_host = !daemon->conf->clustered && age != AGE_UNUSABLE;
+    const bool is_dated_single_host = !daemon->conf->clustered && age_is_usable(age);
     /* Without the line "boot", workers have waited for a bridge only for one window. */
     const uint64_t waited_s = strncmp(last->text, "boot ", sizeof "boot " - 1) == 0 ? GONE_S : 0;
 
@@ -509,44 +574,68 @@ static void report_downtime_to_core(struct daemon *daemon) {
     }
 }
 
-/* Each call continues at the first of these stages that applies:
- *
- *     loaded_time == 0   there is nothing to age, or it is done
- *     clock_offset == 0  wait until the members agree on the time. Workers get no advance for the
- *                        restored quotas until `age_by`, which the first session sets
- *     !has_time          wait until the checkpoint has stored that time
- *     aging_cursor == 0  age the faults, unless `loaded_unaged`, and the first batch of counters
- *     otherwise          age the next batch. After the last one, request a rewrite
- */
+enum aging_stage {
+    AGING_NOTHING,     /* there is nothing to age, or it is done */
+    AGING_AWAITS_TIME, /* the members do not agree on the time yet */
+    AGING_STORES_TIME, /* the file must have that time, or the next bridge would age again */
+    AGING_IN_BATCHES,  /* each call ages some counters */
+};
+
+static bool usage_awaits_aging(const struct checkpoint *checkpoint) {
+    return checkpoint->loaded_time != 0;
+}
+
+static void end_aging(struct checkpoint *checkpoint) {
+    checkpoint->loaded_time = 0;
+}
+
+static enum aging_stage present_aging_stage(const struct daemon *daemon) {
+    if (!usage_awaits_aging(&daemon->checkpoint)) {
+        return AGING_NOTHING;
+    }
+    if (daemon->changes.clock_offset == 0) {
+        return AGING_AWAITS_TIME;
+    }
+    return daemon->checkpoint.has_time ? AGING_IN_BATCHES : AGING_STORES_TIME;
+}
+
+/* Age the next counters, and before the first ones the faults. After the last ones, request a
+ * rewrite of the checkpoint. */
+static void age_next_batch(struct daemon *daemon) {
+    struct checkpoint *checkpoint = &daemon->checkpoint;
+
+    if (downtime_seconds(daemon) <= 0) {
+        end_aging(checkpoint);
+        return;
+    }
+
+    /* After a restart, nobody knows which faults and messages came before the downtime. */
+    if (checkpoint->aging_cursor == 0 && !checkpoint->loaded_unaged) {
+        age_assumed_usage(daemon);
+        report_downtime_to_core(daemon);
+    }
+
+    checkpoint->aging_cursor =
+        control_visit_quota_batch(daemon->control, checkpoint->aging_cursor, AGING_BATCH,
+                                  /* only_changed = */ false, age_usage_by_downtime, daemon);
+    if (checkpoint->aging_cursor == NO_MORE_QUOTAS) {
+        checkpoint->stale = true;
+        end_aging(checkpoint);
+    }
+}
+
 void checkpoint_age_by_downtime(struct daemon *daemon) {
     struct checkpoint *checkpoint = &daemon->checkpoint;
 
-    if (checkpoint->loaded_time != 0 && checkpoint->age_by == 0 && daemon_in_session(daemon)) {
+    /* Workers get no advance for the restored quotas until `age_by`, or until they are aged. */
+    if (usage_awaits_aging(checkpoint) && checkpoint->age_by == 0 && daemon_in_session(daemon)) {
         checkpoint->age_by = daemon->now + CLOCKS_AGREE_MS;
     }
-    if (checkpoint->loaded_time == 0 || daemon->changes.clock_offset == 0) {
-        return;
-    }
 
-    /* Store the present time first, or the next bridge would age the usage again. */
-    if (!checkpoint->has_time) {
+    const enum aging_stage stage = present_aging_stage(daemon);
+    if (stage == AGING_STORES_TIME) {
         checkpoint->dirty = true;
-        return;
+    } else if (stage == AGING_IN_BATCHES) {
+        age_next_batch(daemon);
     }
-
-    if (downtime_seconds(daemon) > 0) {
-        /* After a restart, nobody knows which faults and messages came before the downtime. */
-        if (checkpoint->aging_cursor == 0 && !checkpoint->loaded_unaged) {
-            age_assumed_usage(daemon);
-            report_downtime_to_core(daemon);
-        }
-        checkpoint->aging_cursor =
-            control_visit_quota_batch(daemon->control, checkpoint->aging_cursor, AGING_BATCH,
-                                      /* only_changed = */ false, age_usage_by_downtime, daemon);
-        if (checkpoint->aging_cursor != NO_MORE_QUOTAS) {
-            return;
-        }
-        checkpoint->stale = true;
-    }
-    checkpoint->loaded_time = 0;
 }
