@@ -240,7 +240,7 @@ static void find_live_changes(struct listing *listing) {
 
 /* ---- judging one entry ---- */
 
-/* The judge_ functions return the status of an entry, and note it in `listing->later`. So each
+/* These functions return the status of an entry, and note it in `listing->later`. So each
  * entry must be judged exactly once, the newest first. */
 
 /* Return the entry that came next after this one with the same topic, node and subject, or NULL.
@@ -294,9 +294,32 @@ static struct change_status status_of_uncommitted_file(const struct listing *lis
     return make_status("waiting", "no contact with ", node);
 }
 
+/* An entry without an "epoch" needs no commit, and so counts as committed. */
+static bool edit_is_committed(const struct daemon *daemon, const json_t *entry) {
+    return (uint64_t)field_number(entry, "epoch") <= daemon->configs.epoch;
+}
+
+/* Return the status of an edit that is in force. An override may hide the limit that it sets. */
+static struct change_status status_of_file_in_force(const struct listing *listing,
+                                                    const json_t *entry, bool is_of_limit) {
+    const json_t *override = json_object_get(listing->in_force, field_text(entry, "of"));
+    const bool is_overridden = override != NULL && is_of_limit;
+
+    return make_status(CHANGE_IN_FORCE, is_overridden ? "but now it is " : "",
+                       is_overridden ? log_format_int(field_number(override, "to")).text : "");
+}
+
 /* Judge an edit of the configuration file. Its entry has an "epoch" if the edit needs a commit, and
- * an empty subject if it is about anything other than the number of one limit. */
-static struct change_status judge_file_entry(struct listing *listing, json_t *entry) {
+ * an empty subject if it is about anything other than the number of one limit. The first row that
+ * applies decides:
+ *
+ *     committed, not of a limit, and its node has a later edit        in force, perhaps in part
+ *     its node has a later edit, or a later commit has another limit  replaced
+ *     its node has left, and no commit has included the edit          ended
+ *     not committed, nor is its node known to have the committed file status_of_uncommitted_file()
+ *     otherwise                                                       in force
+ */
+static struct change_status judge_and_note_file_entry(struct listing *listing, json_t *entry) {
     const struct daemon *daemon = listing->daemon;
     const char *node = field_text(entry, "node");
     const bool is_of_limit = !field_equals(entry, "of", "");
@@ -304,7 +327,7 @@ static struct change_status judge_file_entry(struct listing *listing, json_t *en
     const struct member *member = daemon_member(daemon, name_hash_text(node));
     uint64_t digest = 0;
     const bool in_contact = daemon_member_config_digest(daemon, member, &digest);
-    const bool is_committed = (uint64_t)field_number(entry, "epoch") <= daemon->configs.epoch;
+    const bool is_committed = edit_is_committed(daemon, entry);
 
     /* A later edit on the same node replaces this one, and so does a committed one on any node. */
     const json_t *later_on_node = exchange_later_entry(listing, entry, "file", node);
@@ -330,14 +353,11 @@ static struct change_status judge_file_entry(struct listing *listing, json_t *en
         return status_of_uncommitted_file(listing, daemon, entry, node, in_contact);
     }
 
-    const json_t *override = json_object_get(listing->in_force, field_text(entry, "of"));
-    const bool is_overridden = override != NULL && is_of_limit;
-    return make_status(CHANGE_IN_FORCE, is_overridden ? "but now it is " : "",
-                       is_overridden ? log_format_int(field_number(override, "to")).text : "");
+    return status_of_file_in_force(listing, entry, is_of_limit);
 }
 
 /* Judge an entry of the kind "override", "reply" or "clear", as if its change were not live. */
-static struct change_status judge_override_entry(struct listing *listing, json_t *entry) {
+static struct change_status judge_and_note_override_entry(struct listing *listing, json_t *entry) {
     const json_t *later = exchange_later_entry(listing, entry, "override", "");
     const json_t *in_force = json_object_get(listing->in_force, field_text(entry, "of"));
     const int64_t until = field_number(entry, "until");
@@ -364,7 +384,7 @@ static struct change_status judge_override_entry(struct listing *listing, json_t
 }
 
 /* Judge an entry of the kind "add", "remove", "drain" or "resume". */
-static struct change_status judge_node_entry(struct listing *listing, json_t *entry) {
+static struct change_status judge_and_note_node_entry(struct listing *listing, json_t *entry) {
     const struct conf *committed = listing->daemon->configs.committed.conf;
     const struct conf_member *member = conf_member_find(committed, field_text(entry, "of"));
     const bool changes_members =
@@ -375,7 +395,7 @@ static struct change_status judge_node_entry(struct listing *listing, json_t *en
         return plain_status("replaced");
     }
     if (committed != NULL && field_equals(entry, "kind", "drain")) {
-        return plain_status("ended"); /* unless judge_entry() finds it live */
+        return plain_status("ended"); /* unless judge_and_note_entry() finds it live */
     }
 
     bool is_committed;
@@ -394,7 +414,8 @@ static struct change_status judge_node_entry(struct listing *listing, json_t *en
     return plain_status("ended");
 }
 
-static struct change_status judge_stated_usage_entry(struct listing *listing, json_t *entry) {
+static struct change_status judge_and_note_stated_usage_entry(struct listing *listing,
+                                                              json_t *entry) {
     if (exchange_later_entry(listing, entry, "quota", "") != NULL) {
         return plain_status("replaced");
     }
@@ -403,25 +424,25 @@ static struct change_status judge_stated_usage_entry(struct listing *listing, js
     return plain_status(is_in_window ? CHANGE_IN_FORCE : "ended");
 }
 
-static struct change_status judge_entry_by_kind(struct listing *listing, json_t *entry) {
+static struct change_status judge_and_note_entry_by_kind(struct listing *listing, json_t *entry) {
     if (field_equals(entry, "kind", "file")) {
-        return judge_file_entry(listing, entry);
+        return judge_and_note_file_entry(listing, entry);
     }
     if (field_equals(entry, "kind", "override") || field_equals(entry, "kind", "reply") ||
         field_equals(entry, "kind", "clear")) {
-        return judge_override_entry(listing, entry);
+        return judge_and_note_override_entry(listing, entry);
     }
-    return judge_node_entry(listing, entry);
+    return judge_and_note_node_entry(listing, entry);
 }
 
-static struct change_status judge_entry(struct listing *listing, json_t *entry) {
+static struct change_status judge_and_note_entry(struct listing *listing, json_t *entry) {
     if (field_equals(entry, "kind", "quota")) {
-        return judge_stated_usage_entry(listing, entry);
+        return judge_and_note_stated_usage_entry(listing, entry);
     }
 
     /* Judge a live entry, too, so that it is noted as the later one of its subject. */
     const json_t *live = json_object_get(listing->live, field_text(entry, "id"));
-    const struct change_status change_status = judge_entry_by_kind(listing, entry);
+    const struct change_status change_status = judge_and_note_entry_by_kind(listing, entry);
     if (live != NULL) {
         return make_status(field_text(live, "state"), field_text(live, "note"), "");
     }
@@ -595,7 +616,7 @@ json_t *daemon_audit_query(void *daemon, int64_t since, const char *find) {
     }
 
     for (size_t i = 0; i < count; i++) {
-        const struct change_status change_status = judge_entry(&listing, entries[i]);
+        const struct change_status change_status = judge_and_note_entry(&listing, entries[i]);
         const bool is_too_old = !is_listed_at_any_age(&listing, &entries[i], &change_status) &&
                                 field_number(entries[i], "at_ms") / 1000 < since;
         if (is_too_old || !entry_matches_search(entries[i], find)) {

@@ -62,6 +62,11 @@ static void remember_counter(struct daemon *daemon, uint32_t seconds) {
                                 .epoch = stated->statement.epoch};
 }
 
+/* Return the entry of the present statement of the cluster, as remember_counter() has left it. */
+static struct stated_counter *present_counter(struct stated_usage *stated) {
+    return &stated->recent[0];
+}
+
 uint64_t stated_usage_released_at(const struct daemon *daemon, const char *counter) {
     const struct stated_counter *entry =
         stated_usage_find(&daemon->stated, counter, daemon->persistent.term.number, daemon->now);
@@ -117,6 +122,8 @@ bool stated_usage_covers_all_quotas(const struct daemon *daemon, int64_t since, 
             return false;
         }
     }
+
+    /* If the loop has found no quota to check, there must still have been some statement. */
     return daemon->checkpoint.assumed.statements > 0;
 }
 
@@ -171,7 +178,7 @@ static bool begin_local_statement(struct daemon *daemon, const struct ruleset_ma
 }
 
 /* Only a statement of the cluster has takers, the members among which the number is divided. */
-static bool is_local_statement(const struct statement *statement) {
+static bool concerns_only_this_host(const struct statement *statement) {
     return statement->takers == 0;
 }
 
@@ -341,7 +348,7 @@ static void advance_cluster_statement(struct daemon *daemon) {
     const int32_t reduction = statement_tick(statement, daemon->core, daemon->now);
     if (statement->stage == STATEMENT_DONE) {
         (void)correct_count(daemon, stated->counter, reduction, statement->part);
-        stated->recent[0].released = statement->set_aside == 0;
+        present_counter(stated)->released = statement->set_aside == 0;
         stated->send_next = 0;
     } else if (statement->stage == STATEMENT_FAILED) {
         log_event(daemon->log, LOG_LEVEL_WARNING, "quota_not_divided", "counter", stated->counter,
@@ -358,7 +365,7 @@ void stated_usage_tick(struct daemon *daemon) {
     struct stated_usage *stated = &daemon->stated;
     const struct statement *statement = &stated->statement;
 
-    if (is_local_statement(statement)) {
+    if (concerns_only_this_host(statement)) {
         if (statement_is_in_progress(statement)) {
             finish_once_checkpoint_is_stored(daemon);
         }
@@ -503,25 +510,37 @@ void stated_usage_answer_begin(struct daemon *daemon, const json_t *request, jso
     set_field(reply, "limit", json_integer(limit_in_use(daemon, &quota)));
 }
 
+/* Return the state of a statement that is done on this host.
+ * @param awaited  a member whose answer is missing; 0: none */
+static const char *state_after_own_part(const struct daemon *daemon, uint64_t awaited) {
+    const struct statement *statement = &daemon->stated.statement;
+
+    if (awaited != 0) {
+        return statement_needs_resending(statement, daemon->core, daemon->now) ? "running"
+                                                                               : "failed";
+    }
+
+    const bool workers_know =
+        concerns_only_this_host(statement) || daemon->now > statement->ended + GOSSIP_MS;
+    return workers_know ? "done" : "running";
+}
+
 void stated_usage_answer_result(struct daemon *daemon, const json_t *request, json_t *reply) {
     const struct stated_usage *stated = &daemon->stated;
     const struct statement *statement = &stated->statement;
-    const char *state = "failed";
+    const char *state;
     uint64_t awaited = stated->awaited;
 
     if (!field_equals(request, "id", text_hex(statement->id).text)) {
         awaited = 0; /* the statement was one of an earlier bridge, or has been replaced */
+        state = "failed";
     } else if (statement_is_in_progress(statement)) {
         state = "running";
     } else if (statement->stage == STATEMENT_DONE) {
         awaited = statement_awaited_member(statement);
-        if (awaited == 0) {
-            const bool workers_know =
-                is_local_statement(statement) || daemon->now > statement->ended + GOSSIP_MS;
-            state = workers_know ? "done" : "running";
-        } else if (statement_needs_resending(statement, daemon->core, daemon->now)) {
-            state = "running";
-        }
+        state = state_after_own_part(daemon, awaited);
+    } else {
+        state = "failed";
     }
 
     set_field(reply, "state", json_string(state));

@@ -83,6 +83,23 @@ static int scan_segment(struct sampler *sampler, struct history *history) {
     return result;
 }
 
+/* Remove the problems of the segment (sampler->found) from a list, so that those of the host are
+ * left, and give each the time of its first sighting. */
+static void keep_and_date_host_problems(struct sampler *sampler, struct problem_list *problems) {
+    /* Go backwards, because removing a row moves those after it. */
+    size_t i = problems->count;
+    while (i > 0) {
+        i--;
+        struct problem *row = &problems->row[i];
+        const struct problem *old =
+            problem_list_find(&sampler->of_host, row->kind, NULL, row->about);
+        row->since = old != NULL ? MIN(old->since, time(NULL)) : time(NULL);
+        if (problem_list_find(&sampler->found, row->kind, NULL, row->about) != NULL) {
+            problem_remove(problems, row);
+        }
+    }
+}
+
 /* Run the checks of the host, store their problems in sampler->of_host, and set when they are
  * due again. */
 static void check_host(struct sampler *sampler) {
@@ -94,19 +111,7 @@ static void check_host(struct sampler *sampler) {
     host_check_files(snapshot, /* is_confined = */ true, &problems);
     host_check_clock(snapshot->handle, &problems);
 
-    /* Keep only the problems that these checks have added, each with the time of its first
-     * sighting. Go backwards, because removing a row moves those after it. */
-    size_t i = problems.count;
-    while (i > 0) {
-        i--;
-        struct problem *row = &problems.row[i];
-        const struct problem *old =
-            problem_list_find(&sampler->of_host, row->kind, NULL, row->about);
-        row->since = old != NULL ? MIN(old->since, time(NULL)) : time(NULL);
-        if (problem_list_find(&sampler->found, row->kind, NULL, row->about) != NULL) {
-            problem_remove(&problems, row);
-        }
-    }
+    keep_and_date_host_problems(sampler, &problems);
     problem_list_copy(&sampler->of_host, &problems);
     sampler->host_checked = time(NULL);
 
