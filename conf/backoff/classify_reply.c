@@ -228,7 +228,8 @@ static bool is_host_name_char(char c) {
 }
 
 /* Return where the local part before this '@' begins. It can have spaces if it is in quotes, or
- * in angle brackets, where Postfix repeats it without its quotes. */
+ * in angle brackets, where Postfix repeats it without its quotes.
+ * @param text  follows the code of the reply, so text[-1] can be read */
 static char *start_of_local_part(char *text, char *at_sign, bool in_brackets) {
     char *bracket = in_brackets ? memrchr(text, '<', (size_t)(at_sign - text)) : NULL;
     bool is_quoted = false;
@@ -262,9 +263,10 @@ static void drop_addresses(char *text) {
             end++;
         }
 
-        at_sign = start_of_local_part(text, at_sign, /* in_brackets = */ *end == '>');
-        *at_sign = '@';
-        memmove(at_sign + 1, end, strlen(end) + 1);
+        char *address = start_of_local_part(text, at_sign, /* in_brackets = */ *end == '>');
+        *address = '@';
+        memmove(address + 1, end, strlen(end) + 1);
+        at_sign = address; /* where it has moved to */
     }
 }
 
@@ -360,6 +362,21 @@ static const char *find_after(const char *previous, const char *end, const char 
     return memmem(previous + 1, (size_t)(end - previous - 1), words, length);
 }
 
+/* Return the mark of the first gap; NULL: there is none, or the rule has had GAPS_MAX. */
+static const char *find_gap(const char *phrase, size_t length, int gaps_before) {
+    if (gaps_before >= GAPS_MAX) {
+        return NULL;
+    }
+    return memmem(phrase, length, " * ", GAP_MARK_LENGTH);
+}
+
+/* A choice ends at `choices_end`, or in a list at the next '|'. */
+static size_t length_of_choice(const char *choice, const char *choices_end, bool is_list) {
+    const char *bar = is_list ? memchr(choice, '|', (size_t)(choices_end - choice)) : NULL;
+    const char *choice_end = bar != NULL ? bar : choices_end;
+    return (size_t)(choice_end - choice);
+}
+
 /* Return whether the phrase occurs between `text` and `end`. This tries each occurrence of each
  * choice of the first part, and calls itself to find the other parts in the same sentence.
  * @param gaps_before  the number of gaps in the rule before `phrase` */
@@ -369,8 +386,7 @@ static bool text_contains_phrase(const char *text, const char *end, const char *
         return true;
     }
 
-    const char *gap =
-        gaps_before < GAPS_MAX ? memmem(phrase, phrase_length, " * ", GAP_MARK_LENGTH) : NULL;
+    const char *gap = find_gap(phrase, phrase_length, gaps_before);
     const size_t part_length = gap != NULL ? (size_t)(gap - phrase) : phrase_length;
 
     /* A part that is no list is its only choice. */
@@ -379,9 +395,7 @@ static bool text_contains_phrase(const char *text, const char *end, const char *
     const char *choices_end = is_list ? phrase + part_length - 1 : phrase + part_length;
 
     while (choice < choices_end) {
-        const char *bar = is_list ? memchr(choice, '|', (size_t)(choices_end - choice)) : NULL;
-        const char *choice_end = bar != NULL ? bar : choices_end;
-        const size_t choice_length = (size_t)(choice_end - choice);
+        const size_t choice_length = length_of_choice(choice, choices_end, is_list);
 
         const char *found =
             choice_length > 0 ? find_between(text, end, choice, choice_length) : NULL;
@@ -466,8 +480,12 @@ static bool rule_matches_reply(const struct reply *reply, const char *rule, size
                                 /* gaps_before = */ 0, anchor);
 }
 
+static bool earlier_versions_understand(const char *line) {
+    return line[LINE_CODE] != NEVER_A_CODE[0];
+}
+
 static bool line_has_code(const char *line) {
-    return line[LINE_CODE] != ' ' && line[LINE_CODE] != NEVER_A_CODE[0];
+    return line[LINE_CODE] != ' ' && earlier_versions_understand(line);
 }
 
 /* Return whether a line of a rule set matches. */
@@ -484,8 +502,8 @@ static bool rule_line_matches(const struct reply *reply, const char *line, size_
         return true;
     }
 
-    /* A line that earlier versions understand also matches as plain text of the raw reply. */
-    return line[LINE_CODE] != NEVER_A_CODE[0] &&
+    /* Such a line also matches as plain text of the raw reply. */
+    return earlier_versions_understand(line) &&
            memmem(reply->raw, reply->raw_length, phrase, length - LINE_PHRASE) != NULL;
 }
 
