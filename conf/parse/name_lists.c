@@ -53,7 +53,7 @@ static bool parse_listed_sender(struct parse *parse, const char *name, char *out
     return true;
 }
 
-/* Read a word of `first`: a binding, or a sender after SENDER_PREFIX. */
+/* Read a word of `first`: a binding, or a sender after SENDER_PREFIX, which `out` keeps. */
 static bool parse_priority_name(struct parse *parse, const char *word, char *out) {
     const size_t prefix_length = strlen(SENDER_PREFIX);
     if (strncmp(word, SENDER_PREFIX, prefix_length) == 0) {
@@ -73,9 +73,16 @@ static bool parse_priority_name(struct parse *parse, const char *word, char *out
     return true;
 }
 
+/* A section stores the *position* of its line in conf.first, or NO_LINE while it has none. */
+enum { NO_LINE = 0 };
+
+/* A position is the offset after the line's newline, plus 1 so that it is never NO_LINE. */
+static uint32_t encode_line_position(size_t newline_offset) {
+    return (uint32_t)newline_offset + 2;
+}
+
 /* Append a name to this section's line in conf.first, which is the last line there. A line is a
- * newline, and then each name after a space. The section stores the position of its line: the
- * offset after the newline, plus 1, or 0 while it has no line. */
+ * newline, and then each name after a space. */
 static void append_priority_name(struct parse *parse, const char *name) {
     uint32_t *position = option_value_address(parse);
     const size_t length = parse->first_length;
@@ -87,10 +94,10 @@ static void append_priority_name(struct parse *parse, const char *name) {
     }
 
     parse->conf->first = longer;
-    (void)snprintf(longer + length, extra, *position == 0 ? "\n %s" : " %s", name);
+    (void)snprintf(longer + length, extra, *position == NO_LINE ? "\n %s" : " %s", name);
     parse->first_length += strlen(longer + length);
-    if (*position == 0) {
-        *position = (uint32_t)length + 2; /* the offset after the newline, plus 1 */
+    if (*position == NO_LINE) {
+        *position = encode_line_position(length);
     }
 }
 
@@ -106,7 +113,8 @@ void add_priority_bindings(struct parse *parse) {
         }
         append_priority_name(parse, name);
 
-        /* Mail servers pass the number of a user, so list that, too. */
+        /* Mail servers pass the number of a user, so list that, too. It replaces only what follows
+         * the prefix in `name`. */
         const bool is_user = strncmp(word, SENDER_PREFIX, prefix_length) == 0 &&
                              sender_names_user(word + prefix_length);
         if (is_user && sender_resolve_user(word + prefix_length, name + prefix_length) != NULL) {
@@ -143,7 +151,8 @@ static uint8_t parse_sender(struct parse *parse, const char *name, char *out) {
     return is_exception ? CONF_PART_NOT_SENDER : CONF_PART_SENDER;
 }
 
-/* The last selector is uid:NAME, but mail servers pass the number. So list that, too. */
+/* The last selector is uid:NAME, but mail servers pass the number. So list that, too. This can move
+ * conf.selector. */
 static void add_number_of_user(struct parse *parse, const char *sender) {
     struct conf *conf = parse->conf;
     struct conf_selector number = {.part = conf->selector[conf->selectors - 1].part,
@@ -161,6 +170,17 @@ static void add_number_of_user(struct parse *parse, const char *sender) {
     if (added != NULL) {
         *added = number;
     }
+}
+
+/* Note in `limit` what kind of name the last selector has, or drop the selector if it is invalid.
+ * Its memory stays valid. */
+static void keep_or_drop_last_selector(struct conf *conf, struct conf_limit *limit,
+                                       const struct conf_selector *last) {
+    _Static_assert(INVALID_PART == 0, "an invalid name adds no bit to `listed`");
+    if (last->part == INVALID_PART) {
+        conf->selectors -= 1;
+    }
+    limit->listed |= last->part;
 }
 
 void parse_name_list_option(struct parse *parse) {
@@ -185,10 +205,7 @@ void parse_name_list_option(struct parse *parse) {
         } else {
             selector->part = parse_domain_or_host(parse, name, selector->name);
         }
-        if (selector->part == INVALID_PART) {
-            conf->selectors -= 1; /* drop the invalid name */
-        }
-        limit->listed |= selector->part;
+        keep_or_drop_last_selector(conf, limit, selector);
 
         const char *bare_name = skip_exception_mark(name);
         if (lists_senders && selector->part != INVALID_PART && sender_names_user(bare_name)) {
