@@ -158,12 +158,20 @@ static bool read_directory_entry(struct bypass_detector *detector, char *name,
     return true;
 }
 
+static void omit_connecting_if_gate_holds_syns(struct bypass_detector *detector,
+                                               const struct gate_report *gate) {
+    const bool gate_holds_syns = gate->state == GATE_RUNS && gate->mode == GATE_DIRECT;
+    detector->later.omits_connecting = gate_holds_syns;
+    detector->connections.omits_connecting = gate_holds_syns;
+}
+
 /* Add up the slots in use, and update the settings for the next list of connections: the further
- * ports, and whether a gate holds back SYNs.
+ * ports, and whether a gate holds back SYNs. So the first list of a sample has the settings that
+ * the previous sample has read, or none.
  * @param owners  add the processes that hold them; NULL: not wanted
  * @return false: detector->reason says why they are unknown */
-static bool count_slots_of_all_segments(struct bypass_detector *detector,
-                                        struct slot_owners *owners) {
+static bool read_slots_and_list_settings(struct bypass_detector *detector,
+                                         struct slot_owners *owners) {
     struct slotshare_segment_stat stat;
     if (segment_reader_stat(&detector->segment, &stat) != SLOTSHARE_OK) {
         (void)snprintf(detector->reason, sizeof detector->reason, "%.*s",
@@ -173,9 +181,7 @@ static bool count_slots_of_all_segments(struct bypass_detector *detector,
 
     struct gate_report gate;
     gate_report_read(stat.path, &gate);
-    const bool gate_holds_syns = gate.state == GATE_RUNS && gate.mode == GATE_DIRECT;
-    detector->later.omits_connecting = gate_holds_syns;
-    detector->connections.omits_connecting = gate_holds_syns;
+    omit_connecting_if_gate_holds_syns(detector, &gate);
 
     const char *directory = dirname(stat.path);
     DIR *files = opendir(directory);
@@ -208,13 +214,13 @@ static bool list_connections(struct bypass_detector *detector, struct connection
 
 /* List the connections, and count the slots. Unless the totals already show that all is well, keep
  * only the connections that were open all the time while the slots were counted.
- * @param owners     as for count_slots_of_all_segments()
+ * @param owners     as for read_slots_and_list_settings()
  * @param with_slot  set to how many of all connections the slots are enough for. These include the
  *                   ones that have ended meanwhile, which on a slow machine can be all */
 static bool read_connections_and_slots(struct bypass_detector *detector, struct slot_owners *owners,
                                        size_t *with_slot) {
     if (!list_connections(detector, &detector->connections) ||
-        !count_slots_of_all_segments(detector, owners)) {
+        !read_slots_and_list_settings(detector, owners)) {
         return false;
     }
 
@@ -261,6 +267,33 @@ static json_t *idle_slots_json(const struct socket_match *match, int64_t count,
     /* clang-format on */
 }
 
+/* Only these two functions replace detector->bypassers. A short connection may end before its
+ * process is found, so keep an earlier result that names a process rather than only a user. */
+static void update_bypassers(struct bypass_detector *detector, const struct socket_match *match) {
+    if (first_pid_is_known(match->bypassers) ||
+        (match->without_slot > 0 && !first_pid_is_known(detector->bypassers))) {
+        json_decref(detector->bypassers);
+        detector->bypassers = json_incref(match->bypassers);
+    }
+}
+
+static void forget_bypassers(struct bypass_detector *detector) {
+    json_decref(detector->bypassers);
+    detector->bypassers = json_array();
+}
+
+static void update_idle_report(struct bypass_detector *detector, const struct socket_match *match,
+                               int64_t idle, const struct slot_owners *owners) {
+    json_decref(detector->idle_report);
+    /* Idle slots count only if the comparison before has found some, too. */
+    if (idle > 0 && detector->last_idle_count > 0) {
+        detector->idle_report = idle_slots_json(match, idle, owners);
+    } else {
+        detector->idle_report = NULL;
+    }
+    detector->last_idle_count = idle;
+}
+
 /* Match the connections against the slots of each process, and update `bypassers`, `idle_report`
  * and `last_idle_count`. Return the number of connections without a slot. */
 static uint32_t compare_sockets_with_slots_per_process(struct bypass_detector *detector,
@@ -271,22 +304,8 @@ static uint32_t compare_sockets_with_slots_per_process(struct bypass_detector *d
     const int64_t idle =
         match.idle_slots - (int64_t)(detector->connections.local + detector->connections.omitted);
 
-    /* A short connection may end before its process is found, so keep an earlier result that names
-     * a process rather than only a user. */
-    if (first_pid_is_known(match.bypassers) ||
-        (match.without_slot > 0 && !first_pid_is_known(detector->bypassers))) {
-        json_decref(detector->bypassers);
-        detector->bypassers = json_incref(match.bypassers);
-    }
-
-    json_decref(detector->idle_report);
-    /* Idle slots count only if the comparison before has found some, too. */
-    if (idle > 0 && detector->last_idle_count > 0) {
-        detector->idle_report = idle_slots_json(&match, idle, owners);
-    } else {
-        detector->idle_report = NULL;
-    }
-    detector->last_idle_count = idle;
+    update_bypassers(detector, &match);
+    update_idle_report(detector, &match, idle, owners);
 
     json_decref(match.bypassers);
     json_decref(match.idle_owners);
@@ -319,7 +338,7 @@ static json_t *compare_sockets_with_slots(struct bypass_detector *detector) {
 
     const size_t connections = detector->connections.count;
     const uint32_t slots = detector->slots;
-    const uint32_t by_sums = connections > slots ? (uint32_t)connections - slots : 0;
+    const uint32_t beyond_slots = connections > slots ? (uint32_t)connections - slots : 0;
     uint32_t by_process = 0;
     if (per_process) {
         by_process = compare_sockets_with_slots_per_process(detector, &owners);
@@ -328,18 +347,20 @@ static json_t *compare_sockets_with_slots(struct bypass_detector *detector) {
 
     const uint32_t place = detector->sample_count % SAMPLES;
     detector->sample_count++;
-    detector->recent_counts[place] = MAX(by_process, by_sums);
+    detector->recent_counts[place] = MAX(by_process, beyond_slots);
 
     const uint32_t count = sustained_bypass_count(detector);
     if (count == 0 && by_process == 0) {
-        json_decref(detector->bypassers);
-        detector->bypassers = json_array();
+        forget_bypassers(detector);
     }
+
+    /* `connections` can lack those that have ended during the sample, but `with_slot` has them. */
+    const json_int_t all_connections = (json_int_t)with_slot + beyond_slots;
 
     /* clang-format off */
     return json_pack("{s:I, s:I, s:I, s:I, s:o, s:O*}",
                      "count", (json_int_t)count,
-                     "connections", (json_int_t)with_slot + by_sums,
+                     "connections", all_connections,
                      "slots", (json_int_t)slots,
                      "local", (json_int_t)detector->connections.local,
                      "holders", count > 0 ? json_incref(detector->bypassers) : json_array(),

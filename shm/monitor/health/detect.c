@@ -7,7 +7,12 @@
  * The bridge calls problems_detect_in_segment() for its own node, and publishes the problems of the
  * whole cluster in its status file. Commands call problems_detect(), which starts from that file,
  * and checks the segment itself where the file is missing or not enough. So a problem can be added
- * twice; the list merges the two entries.
+ * twice; the list merges the two entries. problems_detect() checks:
+ *
+ *     slots and sockets, the gate, reports, the segment, drains   always
+ *     the host's mail servers and files                           on request, without a status file
+ *     all of problems_detect_in_segment()                         unless status_file_is_enough()
+ *     the bridge, the session and silent members                  unless the bridge waits to start
  *
  * Some checks also look beyond the snapshot, at the host's processes and files, or for systemd.
  *
@@ -39,6 +44,10 @@ enum {
 /* Return the time so many milliseconds ago, in seconds since 1970. */
 static int64_t wall_time_ms_ago(int64_t ms) {
     return time(NULL) - ms / 1000;
+}
+
+static bool is_listed(struct problem_list *list, const char *kind) {
+    return problem_list_find(list, kind, /* node = */ NULL, /* about = */ NULL) != NULL;
 }
 
 /* ---- limits ---- */
@@ -468,12 +477,12 @@ static void add_bypass_problem(const json_t *found, struct problem_list *out) {
 }
 
 /* Add slots without a connection. A mail server that sends through a proxy has these for a while,
- * so warn only of those that are stuck while mail waits. */
+ * so warn only of those that are stuck while mail waits. That is known only if `out` already has
+ * the PROBLEM_WAITS entries. */
 static void add_idle_slots_problem(const json_t *found, struct problem_list *out) {
     const json_t *idle = json_object_get(found, "idle");
     const int64_t count = field_number(idle, "count");
-    const bool mail_waits =
-        problem_list_find(out, PROBLEM_WAITS, /* node = */ NULL, /* about = */ NULL) != NULL;
+    const bool mail_waits = is_listed(out, PROBLEM_WAITS);
     char processes[PROCESSES_TEXT_BYTES];
     char cost[PROBLEM_PART_MAX];
     const struct problem_facts facts = {
@@ -625,14 +634,35 @@ static bool lacks_session(const struct snapshot *snapshot) {
     return !field_equals(self, "role", "witness");
 }
 
-void problems_detect(const struct snapshot *snapshot, int64_t warn_after_ms,
-                     struct problem_list *out) {
+/* Add what keeps this node from working with the others. */
+static void add_cluster_problems(const struct snapshot *snapshot, struct problem_list *out) {
     static const struct problem_facts dead = {
         .kind = "bridge-dead",
         .level = PROBLEM_CRITICAL,
         .cost = "this host sends mail only slowly, and soon none under a quota",
         .advice = "start it",
         .command = "systemctl start slotshare-bridge"};
+
+    if (!snapshot->segment.stat.bridge_alive) {
+        problem_add(out, &dead, "the bridge is dead");
+        return; /* so nothing is known about the others */
+    }
+    if (lacks_session(snapshot)) {
+        problem_add_no_session(out, /* since = */ 0);
+    }
+    if (snapshot->status_file == NULL) {
+        add_silent_member_problems(snapshot, out);
+    }
+}
+
+/* Return whether the bridge's entries can stand in for problems_detect_in_segment(). */
+static bool status_file_is_enough(const struct snapshot *snapshot, bool bridge_waits_to_start) {
+    return snapshot->status_file != NULL && snapshot->chosen_counter == NULL &&
+           !bridge_waits_to_start;
+}
+
+void problems_detect(const struct snapshot *snapshot, int64_t warn_after_ms,
+                     struct problem_list *out) {
     const struct slotshare_segment_stat *stat = &snapshot->segment.stat;
 
     problem_list_init(out, stat->clustered ? stat->node : "");
@@ -655,10 +685,8 @@ void problems_detect(const struct snapshot *snapshot, int64_t warn_after_ms,
         host_check_files(snapshot, /* is_confined = */ true, out);
     }
 
-    const bool bridge_waits_to_start =
-        problem_list_find(out, "start-waits", /* node = */ NULL, /* about = */ NULL) != NULL;
-    if (snapshot->status_file == NULL || snapshot->chosen_counter != NULL ||
-        bridge_waits_to_start) {
+    const bool bridge_waits_to_start = is_listed(out, "start-waits");
+    if (!status_file_is_enough(snapshot, bridge_waits_to_start)) {
         problems_detect_in_segment(snapshot, warn_after_ms, out);
     }
     add_drained_node_notes(snapshot, out);
@@ -666,17 +694,7 @@ void problems_detect(const struct snapshot *snapshot, int64_t warn_after_ms,
         add_quota_needs_bridge_problem(snapshot->unserved_quota, out);
     }
 
-    if (!stat->clustered || bridge_waits_to_start) {
-        return;
-    }
-    if (!stat->bridge_alive) {
-        problem_add(out, &dead, "the bridge is dead");
-        return; /* so nothing is known about the others */
-    }
-    if (lacks_session(snapshot)) {
-        problem_add_no_session(out, /* since = */ 0);
-    }
-    if (snapshot->status_file == NULL) {
-        add_silent_member_problems(snapshot, out);
+    if (stat->clustered && !bridge_waits_to_start) {
+        add_cluster_problems(snapshot, out);
     }
 }

@@ -22,6 +22,13 @@
  *
  * The rows of these two get a better rank (enum mail_rank), and so does MAIL_ROW_OF_SENDERS. The
  * other rows count the mail as `repeated`. A row that only repeats the mail of others is *minor*.
+ * These are the figures that a class adds to each row:
+ *
+ *     row of                    queued                  repeated    closed  held_by_senders
+ *     the holding bound,        all                     its own     if so   no
+ *       MAIL_ROW_OF_SENDERS
+ *     the receiver's tightest   what no sender holds    none        no      the rest
+ *     any other bound           what no sender holds    as queued   no      no
  */
 #include "shm/monitor/mail/rows.h"
 
@@ -384,6 +391,16 @@ static void add_held_mail(struct mail_row *row, const struct mail_class_view *cl
     promote_row(row, mail->queued > 0);
 }
 
+/* The guessed part can be of other senders. If each sender has its own counter, the full one does
+ * not hold that part, so it stays. A shared counter holds all of the class. What stays counts as
+ * one recipient for each message. */
+static void remove_mail_held_by_sender(struct mail_figures *mail,
+                                       const struct mail_class_view *class,
+                                       const struct bound *holding) {
+    mail->queued = counter_is_of_sender(counter_of(class, holding)) ? mail->guessed : 0;
+    mail->recipients = mail->queued;
+}
+
 /* Add a class to the row of a limit that does not hold its mail. If the sender's limit holds the
  * mail, it does not compete for this limit, and so does not count as queued here.
  * `is_of_receiver` says that this is the tightest limit of the receiver. */
@@ -393,10 +410,7 @@ static void add_mail_held_elsewhere(struct mail_row *row, const struct mail_clas
     struct mail_figures mail = class->mail;
 
     if (bound_is_by_sender(holding)) {
-        /* The guessed part can be of other senders. If each sender has its own counter, the full
-         * one does not hold that part, so it stays. A shared counter holds all of the class. */
-        mail.queued = counter_is_of_sender(counter_of(class, holding)) ? mail.guessed : 0;
-        mail.recipients = mail.queued;
+        remove_mail_held_by_sender(&mail, class, holding);
     }
     mail.repeated = is_of_receiver ? 0 : mail.queued;
     mail.oldest_s = 0;

@@ -233,10 +233,16 @@ static bool needs_more_than_lifetime(const struct merged_row *row) {
     return !isinf(row->drain_s) && row->drain_s > (double)row->lifetime_s;
 }
 
+/* Until this call, mail.queued is the sum that the hosts have reported. Afterwards, it lacks the
+ * mail that this row only repeats from others. */
+static void subtract_repeated_mail(struct merged_row *row) {
+    row->mail.queued = MAX(0, row->mail.queued - row->mail.repeated);
+}
+
 static void finish_estimate(struct merged_row *row) {
     enum { SETTLED_S = 3600 }; /* the pace of a backlog of this age is trusted */
 
-    row->mail.queued = MAX(0, row->mail.queued - row->mail.repeated);
+    subtract_repeated_mail(row);
 
     /* What rate limits allow is certain, but the pace of a young backlog says little. */
     row->outlives_queue |= needs_more_than_lifetime(row);
@@ -281,6 +287,20 @@ bool mail_table_joins(const char *counter, const char *other) {
     remove_address(name[0]);
     remove_address(name[1]);
     return strcmp(name[0], name[1]) == 0;
+}
+
+static bool is_shown(const struct merged_row *row) {
+    return row->shown_as[0] != '\0';
+}
+
+static void hide_row(struct merged_row *row) {
+    row->shown_as[0] = '\0';
+}
+
+/* Does the row have a limit of its own under this name, and not just stand for a sum of addresses?
+ */
+static bool is_limit_of_all_addresses(const struct merged_row *row, const char *receiver) {
+    return strcmp(row->name, receiver) == 0;
 }
 
 static struct merged_row *find_shown_row(struct merged_rows *rows, const char *name) {
@@ -344,9 +364,9 @@ static void add_up_addresses(struct merged_rows *rows) {
         struct merged_row *sum = find_shown_row(rows, receiver);
         if (sum == NULL) { /* the first address becomes the row of the sum */
             memcpy(row->shown_as, receiver, sizeof receiver);
-        } else if (strcmp(sum->name, receiver) != 0) { /* no limit for all addresses */
+        } else if (!is_limit_of_all_addresses(sum, receiver)) {
             add_address(sum, row);
-            row->shown_as[0] = '\0';
+            hide_row(row);
         }
     }
 }
@@ -487,7 +507,7 @@ json_t *mail_table_merge(const struct mail_host *host, size_t hosts) {
     size_t senders = 0;
     for (size_t i = 0; i < rows->count; i++) {
         size_t *of_kind = counter_is_of_sender(rows->row[i].name) ? &senders : &receivers;
-        if (rows->row[i].shown_as[0] == '\0') {
+        if (!is_shown(&rows->row[i])) {
             continue;
         }
 
