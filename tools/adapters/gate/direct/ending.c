@@ -12,6 +12,17 @@
  * acknowledgement above 1001 shows that the program was faster, and that the receiver has ignored
  * the FIN: then the connection goes on.
  *
+ *   STATE        `forged`           EVENT                                   NEXT STATE
+ *   open         not valid          ending_half_close()                     FIN sent
+ *   FIN sent     FORGED_FIN         the receiver acknowledges the FIN       FIN acked
+ *                                   no acknowledgement within FIN_MS        open
+ *   FIN acked    FORGED_FIN_ACKED   the receiver sends its FIN              both closed
+ *   both closed  the same           the program acknowledges that FIN       gone
+ *   these three                     the receiver ignores the gate's FIN     open
+ *                                   the program's own FIN takes its place   open
+ *
+ * These three are FLOW_LEAVING. "Both closed" has FIN_OF_RECEIVER, and no slot any more.
+ *
  * Cutting: it resets both ends. Only this can hide the reply to a message from the program. */
 #include <errno.h>
 #include <string.h>
@@ -99,9 +110,23 @@ void ending_refuse_syn_and_log(const struct flow *flow, uint32_t isn, const char
 
 /* ---- leaving ---- */
 
+/* The gate's FIN has the first sequence number that the receiver had not acknowledged. That field
+ * does not advance while the flow is leaving. */
+static uint32_t fin_seq(const struct wire *wire) {
+    return wire->acked;
+}
+
+static uint32_t seq_behind_fin(const struct wire *wire) {
+    return fin_seq(wire) + 1;
+}
+
+static bool fin_is_acked(const struct wire *wire) {
+    return wire->forged == FORGED_FIN_ACKED;
+}
+
 static void send_fin(const struct flow *flow) {
     forge_packet_to_receiver(flow, (struct tcp_fields){.flags = FLAG_FIN | FLAG_ACK,
-                                                       .seq = flow->wire->acked,
+                                                       .seq = fin_seq(flow->wire),
                                                        .ack = flow->wire->received});
 }
 
@@ -130,13 +155,22 @@ static void cancel_half_close(struct flow *flow) {
     wire_set_labels(flow);
 }
 
+/* The program has closed with the sequence number of the gate's FIN, so both FINs are the same.
+ * Unlike after cancel_half_close(), the connection stays half closed, and watch.c sees to its end.
+ */
+static void adopt_fin_of_program(struct flow *flow, const struct wire *wire) {
+    flow_set_stage(flow, FLOW_OPEN);
+    flow->ends_at = wire->fin == FIN_OF_RECEIVER ? clock_ms() : 0;
+    wire_set_labels(flow);
+}
+
 void ending_continue_half_close(struct flow *flow, int64_t now) {
     enum {
         FIN_MS = 3000,    /* for so long, a FIN without an acknowledgement is repeated */
         SPARED_MS = 30000 /* then the flow is open again, and is not evicted for so long */
     };
 
-    if (flow->wire->forged == FORGED_FIN_ACKED) {
+    if (fin_is_acked(flow->wire)) {
         if (flow->wire->fin != FIN_OF_RECEIVER) {
             /* Conntrack forgets a half-closed connection after a minute, but a reply can take ten
              * minutes. */
@@ -163,8 +197,7 @@ static void accept_with_new_seq_ack(const struct flow *flow, struct queued *queu
     }
 }
 
-/* Handle a packet of the receiver of a leaving flow. `wire->acked` is the sequence number of the
- * gate's FIN, so `wire->acked + 1` acknowledges that FIN. Return false if the flow is open
+/* Handle a packet of the receiver of a leaving flow. Return false if the flow is open
  * again, and the packet has no verdict yet. */
 static bool handle_reply_after_fin(struct flow *flow, struct queued *queued) {
     enum { LAST_ACK_MS = 60000 };
@@ -174,14 +207,15 @@ static bool handle_reply_after_fin(struct flow *flow, struct queued *queued) {
     const uint32_t fin_length = has_fin ? 1 : 0;
     const uint32_t next = packet.seq + packet.data_size + fin_length;
 
-    if (packet.ack != wire->acked + 1) {
-        /* It was sent before the FIN arrived, or is from ending_accept_edited_packet(). */
-        if (!seq_after(packet.ack, wire->acked) && (!has_fin || packet.is_forged)) {
+    if (packet.ack != seq_behind_fin(wire)) {
+        const bool program_was_faster = seq_after(packet.ack, fin_seq(wire));
+        const bool receiver_has_closed = has_fin && !packet.is_forged;
+        if (!program_was_faster && !receiver_has_closed) {
+            /* It was sent before the FIN arrived, or is from ending_accept_edited_packet(). */
             packet_queue_accept(&queued->ticket, NULL);
             return true;
         }
 
-        /* The program was faster than the gate's FIN, or the receiver has closed by itself. */
         wire->is_answered = false;
         cancel_half_close(flow);
         return false;
@@ -193,7 +227,7 @@ static bool handle_reply_after_fin(struct flow *flow, struct queued *queued) {
     }
     flow->is_dirty = true;
     wire->forged = FORGED_FIN_ACKED;
-    accept_with_new_seq_ack(flow, queued, /* is_reply = */ true, packet.seq, wire->acked);
+    accept_with_new_seq_ack(flow, queued, /* is_reply = */ true, packet.seq, fin_seq(wire));
 
     if (has_fin) { /* data before it may still be retransmitted, so the flow stays */
         wire->fin = FIN_OF_RECEIVER;
@@ -214,10 +248,8 @@ static bool handle_program_packet_after_fin(struct flow *flow, struct queued *qu
         packet_queue_accept(&queued->ticket, NULL);
         return true;
     }
-    if ((packet.flags & FLAG_FIN) != 0 && packet.seq + packet.data_size == wire->acked) {
-        flow_set_stage(flow, FLOW_OPEN); /* the program's own FIN has the number of the gate's */
-        flow->ends_at = wire->fin == FIN_OF_RECEIVER ? clock_ms() : 0;
-        wire_set_labels(flow);
+    if ((packet.flags & FLAG_FIN) != 0 && packet.seq + packet.data_size == fin_seq(wire)) {
+        adopt_fin_of_program(flow, wire);
         return false;
     }
 
@@ -225,13 +257,13 @@ static bool handle_program_packet_after_fin(struct flow *flow, struct queued *qu
         wire->fin == FIN_OF_RECEIVER && packet.ack == wire->received;
     if (packet.data_size > 0 || (packet.flags & FLAG_FIN) != 0) {
         packet_queue_drop(&queued->ticket);
-        if (wire->forged == FORGED_FIN_ACKED) { /* it may also acknowledge a reply */
-            forge_packet_to_receiver(
-                flow,
-                (struct tcp_fields){.flags = FLAG_ACK, .seq = wire->acked + 1, .ack = packet.ack});
+        if (fin_is_acked(wire)) { /* it may also acknowledge a reply */
+            forge_packet_to_receiver(flow, (struct tcp_fields){.flags = FLAG_ACK,
+                                                               .seq = seq_behind_fin(wire),
+                                                               .ack = packet.ack});
         }
     } else {
-        const uint32_t seq = wire->forged == FORGED_FIN_ACKED ? wire->acked + 1 : packet.seq;
+        const uint32_t seq = fin_is_acked(wire) ? seq_behind_fin(wire) : packet.seq;
         accept_with_new_seq_ack(flow, queued, /* is_reply = */ false, seq, packet.ack);
     }
 
@@ -251,7 +283,7 @@ static uint32_t seq_expected_by_receiver(const struct flow *flow) {
     if (flow->stage != FLOW_LEAVING) {
         return wire->sent;
     }
-    return wire->forged == FORGED_FIN_ACKED ? wire->acked + 1 : wire->acked;
+    return fin_is_acked(wire) ? seq_behind_fin(wire) : fin_seq(wire);
 }
 
 void ending_cut(struct flow *flow, const char *reason, bool with_reply) {

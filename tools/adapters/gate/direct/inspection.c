@@ -40,6 +40,12 @@ static void begin_inspection(struct flow *flow, bool is_new) {
     }
 }
 
+static void end_inspection(struct flow *flow, struct wire *wire) {
+    wire_accept_held_packet(flow, /* is_edited = */ false);
+    free(wire->inspection);
+    wire->inspection = NULL;
+}
+
 void inspection_start_or_stop(struct flow *flow, bool is_new) {
     struct wire *wire = flow->wire;
     const bool is_needed = flow->counts != COUNTS_CONNECTIONS && flow->claim == CLAIM_HELD &&
@@ -51,9 +57,7 @@ void inspection_start_or_stop(struct flow *flow, bool is_new) {
             begin_inspection(flow, is_new);
         }
     } else if (!is_needed && wire->inspection != NULL) {
-        wire_accept_held_packet(flow, /* is_edited = */ false);
-        free(wire->inspection);
-        wire->inspection = NULL;
+        end_inspection(flow, wire);
     }
 
     if (wire->inspection == NULL) { /* nobody will see whether a message begins */
@@ -89,6 +93,41 @@ static void note_new_commands(struct flow *flow, struct wire *wire,
     flow->active_at = clock_ms();
 }
 
+/* Count the steps in `data` from the offset `*admitted` on, and give them to the tracker. Advance
+ * that offset to the first step that a limit refuses, and return that result, or SLOTSHARE_OK. */
+static int admit_smtp_commands(struct flow *flow, struct smtp_tracker *smtp, const char *data,
+                               size_t size, size_t *admitted) {
+    int result = count_missed_smtp_commands(flow);
+
+    while (*admitted < size && result == SLOTSHARE_OK) {
+        const char *rest = data + *admitted;
+        const enum smtp_step step = smtp_tracker_classify_command(smtp, rest, size - *admitted);
+
+        result = counting_admit_smtp_command(flow, smtp, step);
+        if (result == SLOTSHARE_OK) {
+            *admitted += smtp_tracker_on_command(smtp, rest, size - *admitted);
+        }
+    }
+    return result;
+}
+
+/* Leave the packet held, unless the flow must be refused. */
+static void delay_or_refuse(struct flow *flow, const struct smtp_tracker *smtp, int result) {
+    const char *reason = counting_delay_smtp_command(flow, smtp, result);
+    if (reason != NULL) {
+        ending_cut(flow, reason, /* with_reply = */ true);
+    }
+}
+
+/* A verdict clears the ticket. So after one for a shortened packet, the second call only frees the
+ * held copy. */
+static void pass_held_packet(struct flow *flow, struct held_packet *held, bool is_shortened) {
+    if (is_shortened) {
+        ending_accept_edited_packet(flow, &held->ticket, &held->packet, /* is_reply = */ false);
+    }
+    wire_accept_held_packet(flow, /* is_edited = */ false);
+}
+
 /* Let as much of the held packet pass as the limits admit. */
 static void forward_admitted_smtp_commands(struct flow *flow) {
     struct wire *wire = flow->wire;
@@ -102,26 +141,14 @@ static void forward_admitted_smtp_commands(struct flow *flow) {
     /* Commands that have passed before come again if they were lost on their way. */
     const size_t repeated = inspection->passed_seq - packet->seq;
     size_t admitted = repeated;
-    int result = count_missed_smtp_commands(flow);
-    while (admitted < size && result == SLOTSHARE_OK) {
-        const enum smtp_step step =
-            smtp_tracker_classify_command(smtp, data + admitted, size - admitted);
-        result = counting_admit_smtp_command(flow, smtp, step);
-        if (result == SLOTSHARE_OK) {
-            admitted += smtp_tracker_on_command(smtp, data + admitted, size - admitted);
-        }
-    }
-
-    /* Nothing may pass, so the packet stays held, unless the flow must be refused. */
+    const int result = admit_smtp_commands(flow, smtp, data, size, &admitted);
     if (admitted == 0 && result != SLOTSHARE_OK) {
-        const char *reason = counting_delay_smtp_command(flow, smtp, result);
-        if (reason != NULL) {
-            ending_cut(flow, reason, /* with_reply = */ true);
-        }
+        delay_or_refuse(flow, smtp, result);
         return;
     }
 
-    /* A limit has stopped a later command, so cut the packet before it. */
+    /* If a limit has stopped a later command, cut the packet before it. A packet that cannot be
+     * edited passes whole, and the tracker does not see its rest. */
     const bool is_shortened = result != SLOTSHARE_OK && packet_is_editable(packet);
     if (is_shortened) {
         packet_truncate_payload(packet, (uint32_t)admitted);
@@ -138,12 +165,7 @@ static void forward_admitted_smtp_commands(struct flow *flow) {
         flow_store_write(flow);
     }
 
-    /* A verdict clears the ticket. So after one for a shortened packet, the second call only frees
-     * the held copy. */
-    if (is_shortened) {
-        ending_accept_edited_packet(flow, &wire->held.ticket, packet, /* is_reply = */ false);
-    }
-    wire_accept_held_packet(flow, /* is_edited = */ false);
+    pass_held_packet(flow, &wire->held, is_shortened);
 }
 
 static void track_reply_packet(struct inspection *inspection, const struct packet *packet) {
@@ -177,7 +199,7 @@ static void stop_inspecting_if_opaque(struct flow *flow) {
 
     wire->talk = SMTP_UNKNOWN;
     flow->is_dirty = true;
-    inspection_start_or_stop(flow, /* is_new = */ false);
+    inspection_start_or_stop(flow, /* is_new = */ false); /* with SMTP_UNKNOWN, it stops */
     wire_set_labels(flow);
     counting_note_stream_is_opaque(flow);
 }
@@ -195,17 +217,23 @@ static void skip_unseen_data(struct flow *flow, uint32_t next) {
     wire_drop_held_packet(flow);
 }
 
+/* Begin to follow the program at this packet. If data has passed unseen before it, that may have
+ * been the message that was paid for. */
+static void synchronize(struct flow *flow, struct inspection *inspection,
+                        const struct packet *packet) {
+    if (flow->payment == PAYMENT_PAID && packet->seq != inspection->passed_seq) {
+        flow->payment = PAYMENT_NONE;
+    }
+    inspection->is_synchronized = true;
+    inspection->passed_seq = inspection->seen_seq = packet->seq;
+}
+
 static void track_program_sequence(struct flow *flow, const struct packet *packet) {
     struct inspection *inspection = flow->wire->inspection;
     const uint32_t next = packet->seq + packet->data_size;
 
     if (!inspection->is_synchronized) {
-        /* Data has passed unseen, and may have been the message that was paid for. */
-        if (flow->payment == PAYMENT_PAID && packet->seq != inspection->passed_seq) {
-            flow->payment = PAYMENT_NONE;
-        }
-        inspection->is_synchronized = true;
-        inspection->passed_seq = inspection->seen_seq = packet->seq;
+        synchronize(flow, inspection, packet);
     }
 
     /* There is a gap before this packet. Unless the gate itself has kept that data back, it may

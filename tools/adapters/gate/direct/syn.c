@@ -13,7 +13,13 @@
  * because a SYN that is dropped too late comes again only after the next, doubled timeout.
  *
  * The socket of a guest (a container or a virtual machine) cannot be asked, so only its repeated
- * SYNs show that it still waits. */
+ * SYNs show that it still waits.
+ *
+ * `wire->syn` says which SYN the gate deals with. A new flow is zeroed, and so has SYN_FIRST.
+ *   FROM         EVENT                                                       TO
+ *   SYN_FIRST    the gate drops it, or the program has repeated it           SYN_LATER
+ *   any          the flow is admitted while no SYN is held                   SYN_AWAITED
+ *   SYN_AWAITED  the next SYN passes, or the flow waits for a slot again     SYN_LATER */
 #include <netinet/tcp.h>
 #include <string.h>
 
@@ -23,10 +29,23 @@
 
 /* ---- letting the SYN pass ---- */
 
-/* Accept the held SYN, and if possible add the time of holding to its timestamp. If none is held,
- * the next one will pass. */
+enum { TIMESTAMP_MARGIN_MS = 20 }; /* a timestamp from the future would make the program reset */
+
+/* Advance the SYN's timestamp by slightly less than the time of holding. */
+static void advance_timestamp(struct packet *syn, uint32_t timestamp, int64_t held_ms) {
+    const int64_t advance_ms = held_ms - held_ms / 256 - TIMESTAMP_MARGIN_MS;
+    packet_set_timestamp(syn, timestamp + (uint32_t)advance_ms);
+}
+
+/* The time for which a connecting flow has waited for an answer (watch.c) counts from `since`, so
+ * that begins again when its SYN can finally leave. */
+static void note_awaited_syn(struct flow *flow, struct wire *wire) {
+    wire->syn = SYN_LATER;
+    flow->since = clock_ms();
+}
+
+/* Accept the held SYN. If none is held, the next one will pass. */
 static void let_held_syn_pass(struct flow *flow) {
-    enum { MARGIN_MS = 20 }; /* a timestamp from the future would make the program reset */
     enum { NOTE_INSPECTED = 1 };
     struct wire *wire = flow->wire;
     struct packet *syn = &wire->held.packet;
@@ -38,17 +57,14 @@ static void let_held_syn_pass(struct flow *flow) {
         return;
     }
     if (wire->syn == SYN_AWAITED) {
-        wire->syn = SYN_LATER;
-        flow->since = clock_ms();
+        note_awaited_syn(flow, wire);
     }
 
     const bool is_editable = packet_queue_can_edit() && packet_is_editable(syn);
-    const bool may_adjust = held_ms > MARGIN_MS && wire->has_fast_clock && is_editable;
+    const bool may_adjust = held_ms > TIMESTAMP_MARGIN_MS && wire->has_fast_clock && is_editable;
     const bool adjusts_timestamp = may_adjust && packet_timestamp(syn, &timestamp);
     if (adjusts_timestamp) {
-        /* Advance by slightly less than the time of holding. */
-        const int64_t advance_ms = held_ms - held_ms / 256 - MARGIN_MS;
-        packet_set_timestamp(syn, timestamp + (uint32_t)advance_ms);
+        advance_timestamp(syn, timestamp, held_ms);
     }
 
     /* A note in the SYN makes the firewall label the connection as inspected (packet_queue.c). */

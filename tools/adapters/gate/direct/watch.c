@@ -1,19 +1,29 @@
 /* SPDX-License-Identifier: MIT */
 /* Follow an admitted connection, and release its slot when the receiver no longer has it.
  *
- *   EVENT                                                 THE SLOT IS RELEASED
- *   both sides have closed, or the receiver has reset     at once
- *   the program has answered the SYN-ACK with a reset     at once
- *   it has reset later, or only the receiver has closed   after CLOSE_MS
- *   only the program has closed                           never: it may wait for a reply
- *   no answer to the SYN, and the limit is full           after CLOSE_MS; its next SYN asks again
+ * The flow ends when both FINs have passed. Otherwise, logged packets are only hints. At intervals
+ * and after each reset, the flow is checked against its conntrack entry and, if its program is
+ * local, against its socket. For each stage, the first row that fits applies:
  *
- * By the last rule, an address that does not answer yields its slot, so that the program can try
- * its next address even under a limit of 1.
+ *   STAGE       EVIDENCE                                            THE FLOW
+ *   CONNECTING  the entry or the socket is established              is OPEN
+ *               a reset, or connect() has failed                    ends
+ *               no answer for CLOSE_MS, and a limit is full         ends; its next SYN asks again
+ *   OPEN        two FINs, and one is known to be the receiver's     ends
+ *               two FINs, and no socket can be asked                ends after UNSEEN_END_MS
+ *               a reset, and receiver_is_done()                     ends
+ *               another reset, or the receiver has closed first     ends after CLOSE_MS
+ *               the socket shows that the receiver has closed       ends after CLOSE_MS
+ *               only the program has closed                         stays, for a late reply
+ *   LEAVING     the entry shows a reset                             as for OPEN
+ *               any other entry                                     goes on in ending.c
+ *   CUT         none is needed                                      ends after CLOSE_MS
  *
- * Logged packets are only hints. Each flow is also checked at intervals against its conntrack entry
- * and, if its program is local, against its socket. The second half of this file guesses from the
- * packets whether a connection is idle, and keeps the sequence numbers that ending.c needs. */
+ * If an OPEN or LEAVING flow has no entry, its socket decides. If no socket can be asked, the flow
+ * ends after UNSEEN_END_MS, or at once if its last entry showed that either side had closed.
+ *
+ * By the third row, an address that does not answer yields its slot, so that the program can try
+ * its next address even under a limit of 1. */
 #include <ctype.h>
 #include <netinet/tcp.h>
 #include <stdio.h>
@@ -32,16 +42,30 @@ enum {
 
 /* ---- the end ---- */
 
-static bool is_half_closed(const struct flow *flow) {
+/* Had conntrack seen a FIN or a reset at the last check? Those states follow ESTABLISHED. */
+static bool wire_flow_is_closing(const struct flow *flow) {
     return flow->wire->tracked > TCP_CONNTRACK_ESTABLISHED;
+}
+
+static bool end_is_scheduled(const struct flow *flow) {
+    return flow->ends_at != 0;
 }
 
 /* End the flow after CLOSE_MS, unless it is to end sooner. */
 static void schedule_flow_end(struct flow *flow, int64_t now) {
-    if (flow->ends_at == 0 || flow->ends_at >= now + CLOSE_MS) {
+    if (!end_is_scheduled(flow) || flow->ends_at >= now + CLOSE_MS) {
         flow->ends_at = now + CLOSE_MS;
     }
 }
+
+/* End the flow after UNSEEN_END_MS, unless it has an end already. */
+static void schedule_unseen_end(struct flow *flow, int64_t now) {
+    if (!end_is_scheduled(flow)) {
+        flow->ends_at = now + UNSEEN_END_MS;
+    }
+}
+
+/* ---- a connecting flow ---- */
 
 /* Is any of the flow's connection limits full? Without a usable segment, the answer is yes. */
 static bool has_full_connection_limit(const struct flow *flow) {
@@ -70,6 +94,14 @@ static void revoke_admission(struct flow *flow) {
     }
 }
 
+/* `entry` can be NULL. A socket that could not be asked has the state 0, and so shows nothing. */
+static bool connect_has_succeeded(const struct tracked *entry, const struct local_socket *socket) {
+    if (entry != NULL && conntrack_entry_is_open(entry)) {
+        return true;
+    }
+    return socket->state == TCP_ESTABLISHED;
+}
+
 static bool connect_has_failed(const struct tracked *entry, const struct local_socket *socket,
                                bool has_socket, int64_t waited_ms) {
     enum { CONNECT_TIMEOUT_MS = 135000 }; /* by then, Linux has given up */
@@ -83,7 +115,7 @@ static bool connect_has_failed(const struct tracked *entry, const struct local_s
     return waited_ms >= CONNECT_TIMEOUT_MS;
 }
 
-/* The last rule of the table at the top of this file. */
+/* Must a flow whose SYN has had no answer give its slot to another attempt? */
 static bool unanswered_syn_must_yield(const struct flow *flow, int64_t waited_ms) {
     if (waited_ms < CLOSE_MS || flow->wire->syn == SYN_AWAITED) {
         return false;
@@ -98,7 +130,7 @@ static void check_connecting_flow(struct flow *flow, const struct tracked *entry
     const bool has_socket = local_socket_query(&flow->path, &socket);
     const int64_t waited_ms = now - flow->since;
 
-    if ((entry != NULL && conntrack_entry_is_open(entry)) || socket.state == TCP_ESTABLISHED) {
+    if (connect_has_succeeded(entry, &socket)) {
         flow_set_stage(flow, FLOW_OPEN);
         fallback_note_answered_syn(flow);
         return;
@@ -117,32 +149,41 @@ static void check_connecting_flow(struct flow *flow, const struct tracked *entry
     flow->wire->check_at = now + interval_ms;
 }
 
+/* ---- a flow that has connected ---- */
+
 static bool is_closed_by_receiver(const struct local_socket *socket) {
     return socket->state != TCP_ESTABLISHED && socket->state != TCP_FIN_WAIT1 &&
            socket->state != TCP_FIN_WAIT2 && socket->state != TCP_SYN_SENT;
 }
 
-/* Learn from a local program's socket what packets have not shown: a socket can end without a
- * packet, after a timeout, and it knows what has passed while no gate ran. */
+/* Take from the socket which side has sent last, and when. It also knows what has passed while no
+ * gate ran. */
+static void copy_activity_from_socket(struct flow *flow, const struct local_socket *socket,
+                                      int64_t now) {
+    /* The times count kernel ticks, so a tie does not show who has sent last. */
+    if (socket->sent_ms == socket->heard_ms) {
+        return;
+    }
+
+    flow->wire->is_answered = socket->heard_ms < socket->sent_ms && socket->unacked == 0;
+    const uint32_t silent_ms = flow->wire->is_answered ? socket->heard_ms : socket->sent_ms;
+    flow->active_at = MAX(now - silent_ms, flow->active_at);
+}
+
+/* Learn from a local program's socket what packets have not shown. A socket can end without a
+ * packet, after a timeout. */
 static void update_from_local_socket(struct flow *flow, int64_t now) {
     struct local_socket socket;
 
     if (!local_socket_query(&flow->path, &socket)) {
         return;
     }
+
     if (is_closed_by_receiver(&socket)) {
         schedule_flow_end(flow, now);
-        return;
+    } else {
+        copy_activity_from_socket(flow, &socket, now);
     }
-    /* These times have the resolution of a kernel tick, so a tie does not show who has sent last.
-     */
-    if (socket.sent_ms == socket.heard_ms) {
-        return;
-    }
-
-    flow->wire->is_answered = socket.heard_ms < socket.sent_ms && socket.unacked == 0;
-    const uint32_t silent_ms = flow->wire->is_answered ? socket.heard_ms : socket.sent_ms;
-    flow->active_at = MAX(now - silent_ms, flow->active_at);
 }
 
 /* The entry was flushed, or has expired. The connection's next packet creates another. */
@@ -156,64 +197,112 @@ static void check_flow_without_conntrack(struct flow *flow, int64_t now) {
 
     if (local_socket_query(&flow->path, &socket)) {
         update_from_local_socket(flow, now);
-    } else if (is_half_closed(flow) || now - wire->untracked_at >= UNSEEN_END_MS) {
+    } else if (wire_flow_is_closing(flow) || now - wire->untracked_at >= UNSEEN_END_MS) {
         flow_end(flow);
     }
 }
 
 /* Conntrack has seen two FINs. But it also takes a retransmitted FIN of the program for the
  * receiver's, so the flow ends only with further evidence, or after UNSEEN_END_MS. */
-static void check_whether_receiver_sent_fin(struct flow *flow, const struct tracked *entry,
-                                            int64_t now) {
+static void end_if_receiver_sent_fin(struct flow *flow, const struct tracked *entry, int64_t now) {
     struct local_socket socket;
 
     if (flow->wire->fin == FIN_OF_RECEIVER || entry->server_closed_first) {
         flow_end(flow);
     } else if (!local_socket_query(&flow->path, &socket)) {
-        if (flow->ends_at == 0) {
-            flow->ends_at = now + UNSEEN_END_MS;
-        }
+        schedule_unseen_end(flow, now);
     } else if (is_closed_by_receiver(&socket)) {
         schedule_flow_end(flow, now);
     }
 }
 
-static void check_open_flow(struct flow *flow, const struct tracked *entry, int64_t now,
-                            bool receiver_has_reset) {
-    enum { SOCKET_CHECK_MS = 5000 };
-    struct wire *wire = flow->wire;
-
+static void record_conntrack_entry(struct flow *flow, struct wire *wire,
+                                   const struct tracked *entry, int64_t now) {
     wire->untracked_at = 0;
     if (entry->is_offloaded) { /* its packets pass unseen, in a flowtable */
         flow->active_at = now;
     }
     wire->tracked = entry->state;
+}
 
-    if (entry->state == TCP_CONNTRACK_LAST_ACK || entry->state == TCP_CONNTRACK_TIME_WAIT) {
-        check_whether_receiver_sent_fin(flow, entry, now);
-        return;
-    }
-
+/* After a reset by either side: is it certain that the receiver has no connection any more? */
+static bool receiver_is_done(const struct wire *wire, const struct tracked *entry,
+                             bool receiver_has_reset) {
     /* A guest that has given up while it waited resets before the receiver has accepted it. */
     const bool is_unaccepted = !entry->is_assured && wire->sent == wire->isn + 1;
-    const bool receiver_is_done =
-        receiver_has_reset || wire->fin == FIN_OF_RECEIVER || is_unaccepted;
-    if (entry->state == TCP_CONNTRACK_CLOSE && receiver_is_done) {
-        flow_end(flow);
-        return;
+
+    return receiver_has_reset || wire->fin == FIN_OF_RECEIVER || is_unaccepted;
+}
+
+/* What a conntrack entry says about the end of a connection. */
+enum end_evidence {
+    END_NOT_SEEN, /* the connection is open, or only the program has closed */
+    END_TWO_FINS, /* both sides seem to have closed */
+    END_BEGUN,    /* the program has reset, or the receiver has closed first */
+    END_CERTAIN   /* the receiver has no connection any more */
+};
+
+static enum end_evidence find_end_evidence(const struct flow *flow, const struct wire *wire,
+                                           const struct tracked *entry, bool receiver_has_reset) {
+    if (entry->state == TCP_CONNTRACK_LAST_ACK || entry->state == TCP_CONNTRACK_TIME_WAIT) {
+        return END_TWO_FINS;
+    }
+    if (entry->state == TCP_CONNTRACK_CLOSE) {
+        return receiver_is_done(wire, entry, receiver_has_reset) ? END_CERTAIN : END_BEGUN;
     }
 
     /* An entry that a reply has created again has the receiver as its client. */
     const bool is_reversed = entry->tuple.to.v4.sin_port != flow->path.tuple.to.v4.sin_port;
-    if (entry->state == TCP_CONNTRACK_CLOSE || (entry->server_closed_first && !is_reversed)) {
-        schedule_flow_end(flow, now);
-    } else if (now >= wire->socket_at && now - flow->active_at >= CHECK_MS) {
+    return entry->server_closed_first && !is_reversed ? END_BEGUN : END_NOT_SEEN;
+}
+
+/* Ask the socket of a flow that has been silent for a while, but not at each check. */
+static void poll_socket_if_due(struct flow *flow, struct wire *wire, int64_t now) {
+    enum { SOCKET_CHECK_MS = 5000 };
+
+    if (now >= wire->socket_at && now - flow->active_at >= CHECK_MS) {
         wire->socket_at = now + SOCKET_CHECK_MS;
         update_from_local_socket(flow, now);
     }
+}
 
+static void repair_labels(const struct flow *flow, const struct tracked *entry) {
     if (entry->labels != wire_wanted_labels(flow)) {
         wire_set_labels(flow);
+    }
+}
+
+static void check_open_flow(struct flow *flow, const struct tracked *entry, int64_t now,
+                            bool receiver_has_reset) {
+    struct wire *wire = flow->wire;
+
+    record_conntrack_entry(flow, wire, entry, now);
+
+    switch (find_end_evidence(flow, wire, entry, receiver_has_reset)) {
+    case END_NOT_SEEN:
+        poll_socket_if_due(flow, wire, now);
+        repair_labels(flow, entry);
+        break;
+    case END_TWO_FINS:
+        end_if_receiver_sent_fin(flow, entry, now);
+        break;
+    case END_BEGUN:
+        schedule_flow_end(flow, now);
+        repair_labels(flow, entry);
+        break;
+    case END_CERTAIN:
+        flow_end(flow);
+        break;
+    }
+}
+
+/* Check a flow in FLOW_OPEN or FLOW_LEAVING that has a conntrack entry. */
+static void check_connected_flow(struct flow *flow, const struct tracked *entry, int64_t now,
+                                 bool receiver_has_reset) {
+    if (flow->stage == FLOW_OPEN || entry->state == TCP_CONNTRACK_CLOSE) {
+        check_open_flow(flow, entry, now, receiver_has_reset);
+    } else {
+        ending_continue_half_close(flow, now);
     }
 }
 
@@ -224,21 +313,27 @@ static void check_flow(struct flow *flow, int64_t now, bool receiver_has_reset) 
     const bool is_tracked = conntrack_find(&flow->path.tuple, flow->path.zone, &entry);
 
     flow->wire->check_at = now + CHECK_MS;
-    if (flow->stage == FLOW_CONNECTING) {
+    switch (flow->stage) {
+    case FLOW_CONNECTING:
         check_connecting_flow(flow, is_tracked ? &entry : NULL, now, receiver_has_reset);
-    } else if (flow->stage == FLOW_CUT) {
+        break;
+    case FLOW_CUT:
         schedule_flow_end(flow, now);
-    } else if (!is_tracked) {
-        check_flow_without_conntrack(flow, now);
-    } else if (flow->stage == FLOW_OPEN || entry.state == TCP_CONNTRACK_CLOSE) {
-        check_open_flow(flow, &entry, now, receiver_has_reset);
-    } else {
-        ending_continue_half_close(flow, now);
+        break;
+    case FLOW_OPEN:
+    case FLOW_LEAVING:
+    default:
+        if (is_tracked) {
+            check_connected_flow(flow, &entry, now, receiver_has_reset);
+        } else {
+            check_flow_without_conntrack(flow, now);
+        }
+        break;
     }
 }
 
 void watch_check_flow_if_due(struct flow *flow, int64_t now) {
-    if (flow->ends_at != 0 && now >= flow->ends_at) {
+    if (end_is_scheduled(flow) && now >= flow->ends_at) {
         flow_end(flow);
     } else if (now >= flow->wire->check_at) {
         check_flow(flow, now, /* receiver_has_reset = */ false);
@@ -258,7 +353,7 @@ enum smtp_phase watch_smtp_phase(const struct flow *flow) {
     if (!wire->is_answered || !wire->has_numbers) {
         return SMTP_BUSY;
     }
-    if (is_half_closed(flow) || flow->ends_at != 0) {
+    if (wire_flow_is_closing(flow) || flow->ends_at != 0) {
         return SMTP_BUSY;
     }
     if (wire->untracked_at != 0 || wire->held.packet.bytes != NULL) {
@@ -341,6 +436,16 @@ static void track_smtp_text(struct flow *flow, const struct packet *packet, bool
     report_reply_lines(flow, text, size);
 }
 
+/* New data of the program begins another exchange. Its replies may be reported again, and a message
+ * that was counted in advance may be this data. Inspected commands do not come here. */
+static void note_unseen_commands(struct flow *flow) {
+    flow->reports = 0;
+    if (flow->payment == PAYMENT_PAID) {
+        flow->payment = PAYMENT_NONE;
+    }
+}
+
+/* Learn from a packet with data that is not a retransmission. */
 static void track_payload_packet(struct flow *flow, const struct packet *packet, bool is_reply) {
     if (flow->wire->talk != SMTP_UNKNOWN) {
         track_smtp_text(flow, packet, is_reply);
@@ -349,10 +454,7 @@ static void track_payload_packet(struct flow *flow, const struct packet *packet,
     }
 
     if (!is_reply) {
-        flow->reports = 0;
-        if (flow->payment == PAYMENT_PAID) { /* inspected commands do not come here */
-            flow->payment = PAYMENT_NONE;
-        }
+        note_unseen_commands(flow);
     }
 
     flow->wire->is_answered = is_reply;
@@ -360,18 +462,40 @@ static void track_payload_packet(struct flow *flow, const struct packet *packet,
     flow->is_dirty = true;
 }
 
-static void follow_sequence_numbers(struct flow *flow, const struct packet *packet, bool is_reply) {
+static bool has_seen_syn(const struct wire *wire) {
+    return wire->isn != 0;
+}
+
+/* Take the sequence numbers from the first packet of the receiver that the gate sees. */
+static void learn_sequence_numbers(struct wire *wire, const struct packet *reply) {
+    wire->has_numbers = true;
+    wire->received = reply->seq;
+    wire->acked = reply->ack;
+    if (!has_seen_syn(wire)) {
+        wire->sent = reply->ack;
+    }
+}
+
+/* The receiver can acknowledge data of the program that the gate has not seen. */
+static void follow_acknowledgement(struct wire *wire, const struct packet *reply) {
+    if (!seq_after(reply->ack, wire->acked)) {
+        return;
+    }
+
+    wire->acked = reply->ack;
+    if (seq_after(reply->ack, wire->sent)) {
+        wire->sent = reply->ack;
+    }
+}
+
+static void conversation_track_packet(struct flow *flow, const struct packet *packet,
+                                      bool is_reply) {
     struct wire *wire = flow->wire;
     const uint32_t syn_length = (packet->flags & FLAG_SYN) != 0 ? 1 : 0;
     const uint32_t next = packet->seq + packet->data_size + syn_length;
 
     if (is_reply && !wire->has_numbers) {
-        wire->has_numbers = true;
-        wire->received = packet->seq;
-        wire->acked = packet->ack;
-        if (wire->isn == 0) { /* the gate has not seen the SYN */
-            wire->sent = packet->ack;
-        }
+        learn_sequence_numbers(wire, packet);
     }
 
     uint32_t *senders_next = is_reply ? &wire->received : &wire->sent;
@@ -382,11 +506,8 @@ static void follow_sequence_numbers(struct flow *flow, const struct packet *pack
         }
     }
 
-    if (is_reply && seq_after(packet->ack, wire->acked)) {
-        wire->acked = packet->ack;
-        if (seq_after(packet->ack, wire->sent)) {
-            wire->sent = packet->ack;
-        }
+    if (is_reply) {
+        follow_acknowledgement(wire, packet);
     }
 }
 
@@ -421,7 +542,7 @@ void watch_track_packet(struct flow *flow, const struct packet *packet, bool is_
         flow->wire->check_at = flow->since + CHECK_MS;
     }
     if (flow->stage == FLOW_OPEN && !is_reset && (packet->flags & FLAG_ACK) != 0) {
-        follow_sequence_numbers(flow, packet, is_reply);
+        conversation_track_packet(flow, packet, is_reply);
     }
 
     if (is_reset) {
