@@ -138,11 +138,11 @@ static bool process_tree_has_socket(const struct question *question) {
 
 struct sibling_search {
     int sockets_left; /* a bound for the search, so that a million sockets do not stall the gate */
-    int first;        /* index into `others`; SIBLINGS_MAX: none */
+    int best_index;   /* index into `others`; SIBLINGS_MAX: none */
 };
 
-/* Return whether this process has the socket of the question. Set `search->first` to the lowest
- * index in `question->others` of a socket that it has. Each socket that is read costs one of
+/* Return whether this process has the socket of the question. Set `search->best_index` to the
+ * lowest index in `question->others` of a socket that it has. Each socket that is read costs one of
  * `search->sockets_left`. */
 static bool search_process_for_socket(pid_t pid, const struct question *question,
                                       struct sibling_search *search) {
@@ -151,7 +151,7 @@ static bool search_process_for_socket(pid_t pid, const struct question *question
     uint32_t inode;
     bool found = false;
 
-    search->first = SIBLINGS_MAX;
+    search->best_index = SIBLINGS_MAX;
     if (files == NULL) {
         return false;
     }
@@ -163,8 +163,8 @@ static bool search_process_for_socket(pid_t pid, const struct question *question
 
         /* Only an index below the best one so far matters. A match becomes the new bound, which
          * ends this loop. */
-        for (int i = 0; i < search->first; i++) {
-            search->first = question->others[i] == inode ? i : search->first;
+        for (int i = 0; i < search->best_index; i++) {
+            search->best_index = question->others[i] == inode ? i : search->best_index;
         }
     }
     (void)closedir(files);
@@ -194,11 +194,11 @@ static int find_socket_of_same_process(const struct question *question) {
     }
 
     free((void *)entries);
-    return found && search.first < SIBLINGS_MAX ? search.first : NO_SIBLING;
+    return found && search.best_index < SIBLINGS_MAX ? search.best_index : NO_SIBLING;
 }
 
 /* Fork the helper, which answers questions on the socket `gate`. @return false, and errno */
-static bool start_helper(int gate) {
+static bool owner_helper_start(int gate) {
     struct question question;
 
     const pid_t child = fork();
@@ -246,7 +246,7 @@ bool slot_owner_start(void) {
 
     warn_if_pidfd_getfd_is_forbidden();
     if (socketpair(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC, 0, pair) != 0 ||
-        !start_helper(pair[1]) || syscall(SYS_capget, &self, caps) != 0) {
+        !owner_helper_start(pair[1]) || syscall(SYS_capget, &self, caps) != 0) {
         return false;
     }
     (void)close(pair[1]);
@@ -290,57 +290,79 @@ int slot_owner_find_socket_of_same_process(uint32_t inode, uid_t user,
     return answer;
 }
 
-/* A search for the owner of slots that has a connection's socket. */
+enum { NO_OWNER = 0 };
+
+/* A search for the owner of slots that has a connection's socket. It has three states:
+ *   state      pending_path     question
+ *   new        the connection   empty
+ *   searching  NULL             has the socket's inode and user, and NO_OWNER
+ *   done       NULL             is the one that the helper has answered with HAS_SOCKET */
 struct owner_search {
-    const struct path *path_to_query; /* the connection; NULL once its socket has been looked up */
-    /* After that lookup, it has the socket's inode and user. Its `pid` is the result of the search,
-     * or 0 while no owner has been found. */
+    const struct path *pending_path;
     struct question question;
 };
 
-/* Ask the helper whether this owner has the socket. Its pid stays in the question only if so. */
-static void ask_about_owner(struct question *question, const struct slotshare_owner_stat *owner) {
+static bool search_is_new(const struct owner_search *search) {
+    return search->pending_path != NULL;
+}
+
+/* Return the result of the search, or NO_OWNER. */
+static pid_t found_owner(const struct owner_search *search) {
+    return search->question.pid;
+}
+
+/* Ask the helper whether this owner has the socket. If so, the search is done. */
+static void try_owner(struct question *question, const struct slotshare_owner_stat *owner) {
     question->pid = owner->pid;
     if (ask_privileged_helper(question) != HAS_SOCKET) {
-        question->pid = 0;
+        question->pid = NO_OWNER;
     }
 }
 
-/* Called for each owner of slots. If that process has the connection's socket, leave its pid in
- * `search->question.pid`, and return nonzero to end the listing. */
+static bool is_other_process_with_slots(const struct slotshare_owner_stat *owner) {
+    return owner->held != 0 && owner->pid != 0 && owner->pid != getpid();
+}
+
+/* `command` has only the beginning of a long name. */
+static bool is_socket_service(const struct slotshare_owner_stat *owner) {
+    return strncmp(owner->command, "slotshare-socket", sizeof owner->command - 1) == 0;
+}
+
+/* The clients of slotshare-socket can be of any user. `process` is the owner's entry in /proc. */
+static bool is_worth_asking(const struct question *question, const struct stat *process) {
+    return question->is_service || may_own_socket(process->st_uid, question);
+}
+
+/* Advance the search by one owner of slots. Return nonzero when it is done, to end the listing. */
 static int check_if_owner_has_socket(const struct slotshare_owner_stat *owner, void *arg) {
     struct owner_search *search = arg;
-    struct question *question = &search->question;
     char proc_path[PATH_BYTES];
     struct stat process;
 
-    if (owner->held == 0 || owner->pid == 0 || owner->pid == getpid()) {
+    if (!is_other_process_with_slots(owner)) {
         return 0;
     }
 
-    /* Ask the kernel for the socket only once, and only if there is an owner to check. If the query
-     * fails, the inode is 0. */
-    if (search->path_to_query != NULL) {
+    /* Only now is the socket needed. If the kernel cannot be asked, its inode is 0. */
+    if (search_is_new(search)) {
         struct local_socket socket;
-        (void)local_socket_query(search->path_to_query, &socket);
+        (void)local_socket_query(search->pending_path, &socket);
 
-        /* This also sets `path_to_query` to NULL. */
-        *search = (struct owner_search){.question = {.inode = socket.inode, .user = socket.user}};
+        *search = (struct owner_search){.pending_path = NULL,
+                                        .question = {.inode = socket.inode, .user = socket.user}};
     }
 
-    /* `command` has only the beginning of a long name. */
-    question->is_service =
-        strncmp(owner->command, "slotshare-socket", sizeof owner->command - 1) == 0;
+    search->question.is_service = is_socket_service(owner);
     (void)snprintf(proc_path, sizeof proc_path, "/proc/%d", (int)owner->pid);
-    if (question->inode == 0 || stat(proc_path, &process) != 0) {
-        return 0;
+    if (search->question.inode == 0 || stat(proc_path, &process) != 0) {
+        return 0; /* the socket is unknown, or the owner has ended */
     }
-    if (!question->is_service && !may_own_socket(process.st_uid, question)) {
+    if (!is_worth_asking(&search->question, &process)) {
         return 0;
     }
 
-    ask_about_owner(question, owner);
-    return question->pid != 0;
+    try_owner(&search->question, owner);
+    return found_owner(search) != NO_OWNER;
 }
 
 /* A search for any slot of another process than the gate. */
@@ -358,18 +380,18 @@ static int check_if_slot_is_foreign(const struct slotshare_slot_stat *slot, void
 /* Listing the owners takes system calls, and usually only the gate has slots. */
 pid_t slot_owner_find(const struct path *path) {
     slotshare *handle = gate_segment.handle;
-    struct owner_search search = {.path_to_query = path};
+    struct owner_search search = {.pending_path = path};
     struct foreign_search foreign = {.self = getpid()};
 
     if (!path->is_local || gate_segment.result != SLOTSHARE_OK) {
-        return 0;
+        return NO_OWNER;
     }
 
     if (slotshare_stat_slots(handle, check_if_slot_is_foreign, &foreign) != SLOTSHARE_OK ||
         foreign.found) {
         (void)slotshare_stat_owners(handle, check_if_owner_has_socket, &search);
     }
-    return search.question.pid;
+    return found_owner(&search);
 }
 
 struct slot_sum {

@@ -4,16 +4,22 @@
  * line at a time. Commands can be pipelined, so `awaited` counts the replies that the receiver
  * owes: one for the greeting, one for each command, and one for the end of each message's text.
  *
- * The tracker is in the first of these states whose flag is set:
- *   state     flag        the program's bytes are       next state
- *   TLS       in_tls      encrypted, as are replies     none
- *   lost      is_lost     not followed, unlike replies  none, except TLS
- *   joining   is_joining  commands or message text      any other, at the first reply
- *   text      in_data     the text of a message         commands, at the final dot or a refusal
- *   commands  none        commands                      text at DATA, TLS at the 220 to STARTTLS,
- *                                                       lost at BDAT or a reply that was not owed
- * `in_tls` implies `is_lost`. Only a tracker that has begun in mid-session is joining, and it notes
- * the lines that may be commands in `doubtful`. */
+ * The program's next line is of one of three kinds (enum line_kind), until the tracker is lost.
+ * Then it follows only the replies, and in TLS not even those. Both are final.
+ *
+ *   FROM      EVENT                                     TO             FUNCTION
+ *   doubtful  the first reply                           any other      end_joining()
+ *   command   DATA, even before its reply               text           begin_text()
+ *   text      the final dot                             command        end_text()
+ *   text      a reply after a dot with a bare LF        command        follow_text_at_reply()
+ *   text      a refusal of DATA, or a later reply       command        follow_text_at_reply()
+ *   command   a 354, unless the text was sent already   text           follow_text_at_reply()
+ *   command   BDAT                                      lost           track_other_command()
+ *   any       a reply that was not owed                 lost           follow_loss_at_reply()
+ *   any       a 220 after STARTTLS                      lost, in TLS   follow_loss_at_reply()
+ *   any       a TLS handshake before any reply          lost, in TLS   begin_implicit_tls()
+ *
+ * Only a tracker that has begun in mid-session has doubtful lines. That is called "joining". */
 #include "tools/adapters/gate/flows/smtp_tracker.h"
 
 #include <stdlib.h>
@@ -26,7 +32,7 @@ enum {
     TLS_HANDSHAKE = 0x16 /* the first byte of a TLS session */
 };
 
-enum { CODE_READY = 220, CODE_AUTH_CHALLENGE = 334, CODE_SEND_TEXT = 354 };
+enum { NO_REPLY_YET = 0, CODE_READY = 220, CODE_AUTH_CHALLENGE = 334, CODE_SEND_TEXT = 354 };
 
 /* ---- lines ---- */
 
@@ -46,6 +52,61 @@ static size_t add_to_line(struct line *line, const char *data, size_t size, bool
     return used;
 }
 
+/* ---- states and transitions ---- */
+
+enum line_kind {
+    LINE_DOUBTFUL, /* a command or message text; the next reply will show which */
+    LINE_TEXT,
+    LINE_COMMAND
+};
+
+static enum line_kind next_line_kind(const struct smtp_tracker *smtp) {
+    if (smtp->is_joining) {
+        return LINE_DOUBTFUL;
+    }
+    return smtp->in_data ? LINE_TEXT : LINE_COMMAND;
+}
+
+/* Has the receiver replied in this session, perhaps before the tracker began? */
+static bool has_been_greeted(const struct smtp_tracker *smtp) {
+    return smtp->code != NO_REPLY_YET;
+}
+
+static void begin_transaction(struct smtp_tracker *smtp) {
+    smtp->has_seen_mail = true;
+    smtp->in_mail = true;
+}
+
+static void end_transaction(struct smtp_tracker *smtp) {
+    smtp->in_mail = false;
+}
+
+/* The text begins with the command, because a script sends it without waiting for the reply. */
+static void begin_text(struct smtp_tracker *smtp, const struct line *data_command) {
+    smtp->uses_bare_lf = strchr(data_command->text, '\r') == NULL;
+    smtp->in_data = true;
+    smtp->has_sent_final_dot = false;
+    smtp->awaited_for_data = smtp->awaited;
+}
+
+static void end_text(struct smtp_tracker *smtp) {
+    end_transaction(smtp);
+    smtp->in_data = false;
+    smtp->has_sent_final_dot = true;
+    smtp->awaited++;
+}
+
+static void begin_implicit_tls(struct smtp_tracker *smtp) {
+    smtp->is_lost = true;
+    smtp->in_tls = true;
+}
+
+/* A reply shows that the doubtful lines were commands. */
+static void end_joining(struct smtp_tracker *smtp) {
+    smtp->is_joining = false;
+    smtp->is_lost = smtp->doubtful.bdat;
+}
+
 /* ---- the beginning ---- */
 
 void smtp_tracker_begin(struct smtp_tracker *smtp) {
@@ -53,7 +114,7 @@ void smtp_tracker_begin(struct smtp_tracker *smtp) {
     *smtp = (struct smtp_tracker){.awaited = 1, .hello = hello};
 }
 
-/* The connection may be within a message that was counted. */
+/* Assume that the greeting has passed, and that a message which was counted is under way. */
 void smtp_tracker_begin_mid_session(struct smtp_tracker *smtp) {
     *smtp = (struct smtp_tracker){.messages = 1,
                                   .code = CODE_READY,
@@ -97,13 +158,12 @@ static void count_recipient(struct smtp_tracker *smtp) {
 static void track_possible_command_line(struct smtp_tracker *smtp) {
     const char *text = smtp->command.text;
 
-    smtp->asks_tls = begins_with(text, "STARTTLS");
+    smtp->has_sent_starttls = begins_with(text, "STARTTLS");
     if (begins_with(text, ".\r\n") || begins_with(text, ".\n")) {
         smtp->doubtful = (struct doubtful_commands){0};
-        smtp->in_mail = false;
+        end_transaction(smtp);
     } else if (begins_with(text, "MAIL FROM")) {
-        smtp->has_seen_mail = true;
-        smtp->in_mail = true;
+        begin_transaction(smtp);
         smtp->doubtful.mail = true;
         smtp->recipients = 0;
     } else if (begins_with(text, "RCPT TO")) {
@@ -126,12 +186,21 @@ static bool has_verb(const char *text, const char *verb) {
 }
 
 /* Follow a command such as AUTH, STARTTLS or BDAT, whose effect on the receiver a new connection
- * would not have. After a refused STARTTLS, `asks_tls` stays set until the next such command. That
- * has an effect only if a later reply has the code 220. */
+ * would not have. After a refused STARTTLS, `has_sent_starttls` stays set until the next such
+ * command. That has an effect only if a later reply has the code 220. */
 static void track_other_command(struct smtp_tracker *smtp, const struct line *line) {
     smtp->cannot_replay = true;
-    smtp->asks_tls = begins_with(line->text, "STARTTLS");
+    smtp->has_sent_starttls = begins_with(line->text, "STARTTLS");
     smtp->is_lost = has_verb(line->text, "BDAT"); /* any bytes follow */
+}
+
+static void remember_hello(struct smtp_tracker *smtp, const struct line *line) {
+    smtp->hello = *line;
+
+    /* A line that was too long to store cannot be replayed. */
+    if (!smtp->cannot_replay) {
+        smtp->cannot_replay = line->text[line->length - 1] != '\n';
+    }
 }
 
 /* Follow the complete line in `smtp->command`, which is not part of a message's text. */
@@ -143,26 +212,18 @@ static void track_command(struct smtp_tracker *smtp) {
     if (is_answer) {
         smtp->cannot_replay = true;
     } else if (has_verb(line->text, "EHLO") || has_verb(line->text, "HELO")) {
-        smtp->hello = *line;
-        /* A line that was too long to store cannot be replayed. */
-        if (!smtp->cannot_replay) {
-            smtp->cannot_replay = line->text[line->length - 1] != '\n';
-        }
-        smtp->in_mail = false;
+        remember_hello(smtp, line);
+        end_transaction(smtp);
     } else if (has_verb(line->text, "MAIL")) {
-        smtp->has_seen_mail = true;
-        smtp->in_mail = true;
+        begin_transaction(smtp);
         smtp->messages++;
         smtp->recipients = 0;
     } else if (has_verb(line->text, "RCPT")) {
         count_recipient(smtp);
     } else if (has_verb(line->text, "RSET")) {
-        smtp->in_mail = false;
+        end_transaction(smtp);
     } else if (has_verb(line->text, "DATA")) {
-        smtp->uses_bare_lf = strchr(line->text, '\r') == NULL;
-        smtp->in_data = true; /* a script sends its text without waiting for the reply */
-        smtp->text_has_ended = false;
-        smtp->until_354 = smtp->awaited;
+        begin_text(smtp, line);
     } else if (!has_verb(line->text, "NOOP")) {
         track_other_command(smtp, line);
     }
@@ -174,23 +235,20 @@ static void track_command(struct smtp_tracker *smtp) {
 static void track_text_line(struct smtp_tracker *smtp) {
     const bool is_bare_dot = strcmp(smtp->command.text, ".\n") == 0;
 
-    smtp->may_have_ended = is_bare_dot && !smtp->uses_bare_lf;
+    smtp->has_doubtful_dot = is_bare_dot && !smtp->uses_bare_lf;
     if (strcmp(smtp->command.text, ".\r\n") == 0 || (is_bare_dot && smtp->uses_bare_lf)) {
-        smtp->in_mail = false;
-        smtp->in_data = false;
-        smtp->text_has_ended = true;
-        smtp->awaited++;
+        end_text(smtp);
     }
 }
 
 /* Does the program begin TLS before any reply has come (implicit TLS, as on port 465)? */
 static bool is_tls_handshake_start(const struct smtp_tracker *smtp, const char *data, size_t size) {
-    return smtp->code == 0 && size > 0 && data[0] == TLS_HANDSHAKE;
+    return !has_been_greeted(smtp) && size > 0 && data[0] == TLS_HANDSHAKE;
 }
 
 /* Is the program's next byte known to be the beginning of a command? */
 static bool expects_command(const struct smtp_tracker *smtp) {
-    if (smtp->is_lost || smtp->is_joining || smtp->in_data) {
+    if (smtp->is_lost || next_line_kind(smtp) != LINE_COMMAND) {
         return false;
     }
     return !line_answers_auth_challenge(smtp) && smtp->command.length == 0;
@@ -231,19 +289,22 @@ static size_t skip_text_lines(const char *data, size_t size) {
 }
 
 static void track_line_of_program(struct smtp_tracker *smtp) {
-    if (smtp->is_joining) {
+    switch (next_line_kind(smtp)) {
+    case LINE_DOUBTFUL:
         track_possible_command_line(smtp);
-    } else if (!smtp->in_data) {
-        track_command(smtp);
-    } else {
+        break;
+    case LINE_TEXT:
         track_text_line(smtp);
+        break;
+    case LINE_COMMAND:
+        track_command(smtp);
+        break;
     }
 }
 
 size_t smtp_tracker_on_command(struct smtp_tracker *smtp, const char *data, size_t size) {
     if (is_tls_handshake_start(smtp, data, size)) {
-        smtp->is_lost = true;
-        smtp->in_tls = true;
+        begin_implicit_tls(smtp);
     }
     smtp->is_answered = false;
 
@@ -275,13 +336,7 @@ size_t smtp_tracker_on_command(struct smtp_tracker *smtp, const char *data, size
 /* Has the receiver taken a dot with a bare LF for the end of the text? Any reply after the one to
  * DATA shows that. */
 static bool reply_answers_bare_dot(const struct smtp_tracker *smtp) {
-    return smtp->in_data && smtp->may_have_ended && smtp->until_354 == 0;
-}
-
-static void end_text_at_bare_dot(struct smtp_tracker *smtp) {
-    smtp->may_have_ended = false;
-    smtp->in_mail = false;
-    smtp->awaited++; /* the current reply was owed after all */
+    return smtp->in_data && smtp->has_doubtful_dot && smtp->awaited_for_data == 0;
 }
 
 /* Does the program send a message's text after the reply with `smtp->code`? After a 354 it does,
@@ -289,7 +344,7 @@ static void end_text_at_bare_dot(struct smtp_tracker *smtp) {
  * command that was pipelined before DATA. */
 static bool text_follows_reply(const struct smtp_tracker *smtp, bool answers_command_before_data) {
     if (smtp->code == CODE_SEND_TEXT) {
-        return !smtp->text_has_ended;
+        return !smtp->has_sent_final_dot;
     }
     return smtp->in_data && answers_command_before_data;
 }
@@ -302,34 +357,48 @@ static bool is_lost_after_reply(const struct smtp_tracker *smtp) {
     return smtp->awaited == 0 && !smtp->only_counts;
 }
 
+static void end_transaction_at_bare_dot(struct smtp_tracker *smtp) {
+    smtp->has_doubtful_dot = false;
+    smtp->in_mail = false;
+    smtp->awaited++; /* the current reply was owed after all */
+}
+
+/* Enter or leave the text. */
+static void follow_text_at_reply(struct smtp_tracker *smtp, bool answers_command_before_data) {
+    if (reply_answers_bare_dot(smtp)) {
+        end_transaction_at_bare_dot(smtp);
+    }
+
+    smtp->in_data = text_follows_reply(smtp, answers_command_before_data);
+    smtp->awaited_for_data = answers_command_before_data ? smtp->awaited_for_data - 1 : 0;
+}
+
+/* Enter TLS, or get lost. This must precede count_reply(), because it asks if a reply was owed. */
+static void follow_loss_at_reply(struct smtp_tracker *smtp) {
+    smtp->in_tls = smtp->has_sent_starttls && smtp->code == CODE_READY;
+    smtp->is_lost = is_lost_after_reply(smtp);
+}
+
+static void count_reply(struct smtp_tracker *smtp) {
+    smtp->awaited = smtp->awaited > 0 ? smtp->awaited - 1 : 0;
+}
+
 /* Follow the last line of a reply, which is in `smtp->reply`. */
 static void track_reply(struct smtp_tracker *smtp) {
     const char digits[] = {smtp->reply.text[0], smtp->reply.text[1], smtp->reply.text[2], '\0'};
-    const bool answers_command_before_data = smtp->until_354 > 1;
+    const bool answers_command_before_data = smtp->awaited_for_data > 1;
 
-    /* The first real reply ends the joining, and shows that the doubtful lines were commands. */
     if (smtp->is_joining) {
         if (strspn(digits, "0123456789") < strlen(digits)) { /* the rest of a line, or TLS */
             return;
         }
-        smtp->is_joining = false;
-        smtp->is_lost = smtp->doubtful.bdat;
+        end_joining(smtp);
     }
+
     smtp->code = (int)strtol(digits, NULL, 10);
-
-    /* Enter or leave the text. */
-    if (reply_answers_bare_dot(smtp)) {
-        end_text_at_bare_dot(smtp);
-    }
-    smtp->in_data = text_follows_reply(smtp, answers_command_before_data);
-    smtp->until_354 = answers_command_before_data ? smtp->until_354 - 1 : 0;
-
-    /* Enter TLS, or get lost. */
-    smtp->in_tls = smtp->asks_tls && smtp->code == CODE_READY;
-    smtp->is_lost = is_lost_after_reply(smtp);
-
-    /* Count the reply last, because is_lost_after_reply() asks whether it was owed. */
-    smtp->awaited = smtp->awaited > 0 ? smtp->awaited - 1 : 0;
+    follow_text_at_reply(smtp, answers_command_before_data);
+    follow_loss_at_reply(smtp);
+    count_reply(smtp);
 }
 
 void smtp_tracker_on_reply(struct smtp_tracker *smtp, const char *data, size_t size,

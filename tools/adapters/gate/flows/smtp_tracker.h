@@ -27,10 +27,10 @@ struct doubtful_commands {
 };
 
 /**
- * The flags `in_tls`, `is_lost`, `is_joining` and `in_data` give the state, in this precedence; see
- * smtp_tracker.c. `until_354`, `uses_bare_lf`, `may_have_ended` and `text_has_ended` only serve to
- * find the beginning and the end of a text, and `asks_tls` the beginning of TLS. `in_mail`,
- * `has_seen_mail`, `cannot_replay` and `is_answered` describe the session in any state.
+ * The state is in `in_tls`, `is_lost`, `is_joining` and `in_data`; smtp_tracker.c lists the
+ * transitions. `awaited_for_data`, `uses_bare_lf`, `has_doubtful_dot` and `has_sent_final_dot` only
+ * serve to find the beginning and the end of a text, and `has_sent_starttls` the beginning of TLS.
+ * `in_mail`, `has_seen_mail`, `cannot_replay` and `is_answered` describe the session in any state.
  * `only_counts` is an option.
  */
 struct smtp_tracker {
@@ -38,23 +38,23 @@ struct smtp_tracker {
     uint32_t messages;   /**< the number of messages that have begun */
     uint32_t recipients; /**< the recipients that the program has named since MAIL */
     /** Replies still awaited up to and including the reply to DATA; 0: that has come. */
-    uint32_t until_354;
-    int code;     /**< the code of the last reply */
+    uint32_t awaited_for_data;
+    int code;     /**< the code of the last reply; 0 before the greeting */
     bool in_mail; /**< a message is under way: after MAIL, until it is sent or given up */
     /** MAIL was seen; else `in_mail` is only what smtp_tracker_begin_mid_session() assumes. */
     bool has_seen_mail;
-    bool in_data;  /**< the program sends the text of a message */
-    bool asks_tls; /**< the program has sent STARTTLS, which may have been refused */
-    bool in_tls;   /**< TLS has begun, so neither side can be followed any more */
-    bool is_lost;  /**< the program's side cannot be followed any more */
+    bool in_data;           /**< the program sends the text of a message */
+    bool has_sent_starttls; /**< the program has sent STARTTLS, which may have been refused */
+    bool in_tls;            /**< TLS has begun, so neither side can be followed any more */
+    bool is_lost;           /**< the program's side cannot be followed any more */
     /** Repeating `hello` would not restore the receiver's state, for example after AUTH. */
     bool cannot_replay;
-    bool is_answered;    /**< the last data came from the receiver, not from the program */
-    bool uses_bare_lf;   /**< the DATA command had no CR */
-    bool may_have_ended; /**< the last line of the text was a dot with a bare LF */
-    bool only_counts;    /**< go on after an unexpected reply; then the phase is not reliable */
-    bool text_has_ended; /**< the text has ended since the last DATA */
-    bool is_joining;     /**< no reply has come since smtp_tracker_begin_mid_session() */
+    bool is_answered;        /**< the last data came from the receiver, not from the program */
+    bool uses_bare_lf;       /**< the DATA command had no CR */
+    bool has_doubtful_dot;   /**< a dot with a bare LF may have ended the text */
+    bool only_counts;        /**< go on after an unexpected reply; then the phase is not reliable */
+    bool has_sent_final_dot; /**< the text has ended since the last DATA */
+    bool is_joining;         /**< no reply has come since smtp_tracker_begin_mid_session() */
     /** The commands that have passed since smtp_tracker_begin_mid_session(). */
     struct doubtful_commands doubtful;
     struct line hello; /**< the last EHLO or HELO, with its line end */
