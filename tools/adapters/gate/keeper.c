@@ -7,7 +7,11 @@
  *   1. The next gate connects, and the old keeper sends it one byte with the descriptor.
  *   2. The gate takes the slots over, and starts a keeper of its own.
  *   3. The gate answers with one byte, and the old keeper exits.
- * Under systemd, the descriptor is also in the service's descriptor store. */
+ * Under systemd, the descriptor is also in the service's descriptor store.
+ *
+ * The gate owns `predecessor` and `inherited` until dismiss_previous_keeper() closes both. A keeper
+ * has copies of its own, from fork(). A descriptor that does not exist is -1. The code does not
+ * test for that where the call on it may just fail. */
 #include "tools/adapters/gate/keeper.h"
 
 #include <limits.h>
@@ -82,7 +86,7 @@ static void remember_open_flow(const struct path *path) {
 
 /* Forget ended connections from the end of the list, until one is still open. Return false if
  * none is left. */
-static bool find_open_connection(void) {
+static bool prune_to_open_connection(void) {
     while (open_count > 0 && !wire_connection_is_alive(&open_flows[open_count - 1])) {
         open_count--;
     }
@@ -100,6 +104,9 @@ static bool pass_slots_to_next_gate(int kept, int listener) {
     return is_done;
 }
 
+#define NO_DEADLINE_YET INT64_MAX /* a connection is still open */
+#define DEADLINE_PASSED 0         /* none was open, so there is nothing to wait for */
+
 /* Return when all connections have ended, or when the next gate has taken the slots. */
 static void wait_until_connections_end(int kept, int listener) {
     enum { POLL_MS = 200 };
@@ -107,15 +114,18 @@ static void wait_until_connections_end(int kept, int listener) {
     conntrack_reset_after_fork();
     flow_store_each_flow_with_slot(remember_open_flow);
 
-    /* `end` is INT64_MAX while a connection is open. Then CLOSE_MS follow, because after a reset by
-     * the program, the receiver needs a moment to notice. */
-    for (int64_t end = open_count > 0 ? INT64_MAX : 0; clock_ms() < end;) {
+    /* After the last connection, CLOSE_MS follow, because after a reset by the program, the
+     * receiver needs a moment to notice. */
+    for (int64_t deadline = open_count > 0 ? NO_DEADLINE_YET : DEADLINE_PASSED;
+         clock_ms() < deadline;) {
         if (poll(&(struct pollfd){.fd = listener, .events = POLLIN}, 1, POLL_MS) > 0 &&
             pass_slots_to_next_gate(kept, listener)) {
             return;
         }
 
-        end = end == INT64_MAX && !find_open_connection() ? clock_ms() + CLOSE_MS : end;
+        deadline = deadline == NO_DEADLINE_YET && !prune_to_open_connection()
+                       ? clock_ms() + CLOSE_MS
+                       : deadline;
     }
 }
 
@@ -191,7 +201,7 @@ void keeper_start(int kept, bool outlives) {
 
     fd_store_replace(kept);
     (void)close(listener);
-    if (kept != inherited) {
+    if (kept != inherited) { /* otherwise the next call closes it */
         (void)close(kept);
     }
     dismiss_previous_keeper();

@@ -285,8 +285,9 @@ static bool add_binding(void *arg, const char *word) {
 
 enum { KEEP_RUNNING = -1 }; /* in place of an exit status, as from command_parse() */
 
-/* Fill in `settings`. Return KEEP_RUNNING, or the status with which to exit. */
-static int read_settings(int argc, char **argv) {
+/* Fill in `settings`. Return KEEP_RUNNING, or the status with which to exit. `settings.segment` is
+ * set even after an error, because main() must then look for the previous gate. */
+static int gate_settings_read(int argc, char **argv) {
     enum { DEFAULT_IDLE_MS = 1000 };
 
     const int parsed = command_parse(&command, argc, argv, &settings, NULL);
@@ -358,9 +359,22 @@ static bool can_forge_packets(void) {
     return true;
 }
 
+/* Until here, `relay` and `ends_idle_early` say what the options ask for. From here on, they say
+ * what the gate does. */
+static void complete_settings_for_mode(enum gate_mode chosen) {
+    settings.relay = chosen != GATE_DIRECT;
+    settings.mode = settings.relay ? &relay_mode : &direct_mode;
+    settings.slot_wait_ms = settings.wait_ms;
+    if (settings.relay) {
+        settings.ends_idle_early = true;
+    } else {
+        cap_wait_below_connect_timeout();
+    }
+}
+
 /* Choose the mode, and complete `settings` for it. The gate is direct unless the options need a
  * relay, it was a relay before an upgrade, or it may not open a raw socket. */
-static enum gate_mode choose_direct_or_relay_mode(const struct gate_report *previous) {
+static enum gate_mode gate_settings_choose_mode(const struct gate_report *previous) {
     const char *variable = getenv(keep_relay_variable);
     const bool was_kept_relay =
         previous->state != GATE_OFF &&
@@ -376,14 +390,7 @@ static enum gate_mode choose_direct_or_relay_mode(const struct gate_report *prev
         }
     }
 
-    settings.relay = chosen != GATE_DIRECT;
-    settings.mode = settings.relay ? &relay_mode : &direct_mode;
-    settings.slot_wait_ms = settings.wait_ms;
-    if (settings.relay) {
-        settings.ends_idle_early = true;
-    } else {
-        cap_wait_below_connect_timeout();
-    }
+    complete_settings_for_mode(chosen);
     return chosen;
 }
 
@@ -404,11 +411,15 @@ static int clean_up_failed_start(const struct gate_report *previous, bool was_ho
     return EX_OSERR;
 }
 
+static bool connections_outlive_gate(void) {
+    return settings.mode->take_over != NULL;
+}
+
 /* After the event loop, switch the gate off, or leave the rest to the next gate.
  * @return the exit status */
 static int switch_off_or_restart(int status, char **argv) {
     settings.mode->stop(must_switch_off);
-    if (must_switch_off || settings.mode->take_over == NULL) {
+    if (must_switch_off || !connections_outlive_gate()) {
         supervisor_close(&gate_segment);
     } else {
         gate_segment_hand_over();
@@ -428,7 +439,9 @@ int main(int argc, char **argv) {
     struct gate_report previous;
 
     stdio_guard_open();
-    const int status = read_settings(argc, argv);
+    const int status = gate_settings_read(argc, argv);
+
+    /* Even with wrong options, the rules of the previous gate may hold mail: see await_stop(). */
     gate_report_read(settings.segment, &previous);
     const bool was_holding = previous.state == GATE_ENDED_WAITS && !settings.off;
     if (status >= 0) { /* an exit status, and not KEEP_RUNNING */
@@ -447,7 +460,7 @@ int main(int argc, char **argv) {
         return EX_OSERR;
     }
 
-    if (!start_gate(choose_direct_or_relay_mode(&previous))) {
+    if (!start_gate(gate_settings_choose_mode(&previous))) {
         return clean_up_failed_start(&previous, was_holding);
     }
     publish_extra_ports(/* are_limited = */ true);

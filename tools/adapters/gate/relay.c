@@ -34,10 +34,16 @@ enum {
 };
 
 /* What the program believes. Unless its session is live, it gets no data of the receiver.
- * session_is_parked() relies on the order. */
+ * session_is_parked() relies on the order.
+ *
+ *   session    stages until the flow is ENDING
+ *   LIVE       WAITING, CONNECTING, OPEN, LEAVING
+ *   CLOSED     LEAVING
+ *   PARKED     LEAVING, PARKED, WAITING, CONNECTING, RESUMING
+ *   REPLAYED   RESUMING */
 enum session {
     SESSION_LIVE,
-    SESSION_REFUSED, /* it has got a 421, or the gate ends while parking it */
+    SESSION_CLOSED,  /* it gets nothing more but the end of the connection, usually after a 421 */
     SESSION_PARKED,  /* it takes the connection for open, from its eviction until it is resumed */
     SESSION_REPLAYED /* the same, and a new connection has got its EHLO */
 };
@@ -135,7 +141,7 @@ static void send_client_closing_reply(struct flow *flow, const char *code, const
     flow_log_end(flow, reason);
     if (!flow->relayed->smtp.in_tls) {
         send_421(flow->relayed->client.fd, flow, code, reason);
-        flow->relayed->session = SESSION_REFUSED;
+        flow->relayed->session = SESSION_CLOSED;
     }
 }
 
@@ -385,6 +391,19 @@ static bool admit_smtp_command(struct flow *flow, enum smtp_step step) {
     return false;
 }
 
+/* Take over the tracker's state `after` data that the server's socket has accepted. */
+static void commit_tracked_commands(struct flow *flow, struct smtp_tracker *smtp,
+                                    const struct smtp_tracker *after) {
+    if (after->is_lost && !smtp->is_lost) {
+        counting_note_stream_is_opaque(flow);
+    } else if (after->messages != smtp->messages) { /* a MAIL that came in pieces was no step */
+        counting_count_unseen_message(flow);
+    }
+
+    *smtp = *after;
+    flow->reports = 0;
+}
+
 /* Pass the program's data to the receiver, one step (smtp_tracker.h) at a time, until the limits
  * hold a command back or the server's socket is full. */
 static void forward_from_client(struct flow *flow) {
@@ -411,14 +430,7 @@ static void forward_from_client(struct flow *flow) {
             (void)smtp_tracker_on_command(&after, peeked, (size_t)used);
         }
 
-        if (after.is_lost && !smtp->is_lost) {
-            counting_note_stream_is_opaque(flow);
-        } else if (after.messages != smtp->messages) { /* a MAIL that came in pieces was no step */
-            counting_count_unseen_message(flow);
-        }
-
-        *smtp = after;
-        flow->reports = 0;
+        commit_tracked_commands(flow, smtp, &after);
         consume_socket_data(&relayed->client, used, size);
     }
     if (is_peek_ended(size)) {
@@ -804,7 +816,7 @@ static void end_all_connections(void) {
         } else if (flow->stage == FLOW_LEAVING && session_is_parked(flow)) {
             /* When the receiver has closed, this flow must end instead of becoming FLOW_PARKED.
              * Its program gets no 421, and only sees the end of the connection. */
-            flow->relayed->session = SESSION_REFUSED;
+            flow->relayed->session = SESSION_CLOSED;
         } else if (is_waiting_or_connecting(flow) || flow->stage == FLOW_PARKED) {
             refuse_waiting_connection(flow, GATE_ENDS);
         }

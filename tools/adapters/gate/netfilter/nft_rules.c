@@ -49,6 +49,19 @@
 
 /* ---- the settings, as rules ---- */
 
+/* --listen gives a port, and also the numbers of the gate's two log groups. */
+static int listen_port(void) {
+    return (int)settings.listen;
+}
+
+static int dns_log_group(void) {
+    return listen_port();
+}
+
+static int packet_log_group(void) {
+    return listen_port() - 1;
+}
+
 static bool is_number(const char *word, unsigned long maximum) {
     return *word != '\0' && word[strspn(word, DIGITS)] == '\0' &&
            strtoul(word, NULL, 10) <= maximum;
@@ -272,7 +285,7 @@ void nft_rules_mark_hold_table_as_original(void) {
 }
 
 static bool write_relay_mode_table(FILE *out) {
-    (void)fprintf(out, "chain lead { meta l4proto tcp redirect to :%d; }; ", (int)settings.listen);
+    (void)fprintf(out, "chain lead { meta l4proto tcp redirect to :%d; }; ", listen_port());
     return write_relay_match_rules(out, "nat", AFTER_NAT);
 }
 
@@ -398,7 +411,7 @@ static void write_log_rules(FILE *out, int group) {
 }
 
 static bool write_direct_mode_table(FILE *out) {
-    const int group = (int)settings.listen - 1;
+    const int group = packet_log_group();
 
     (void)fprintf(out,
                   "chain lead { "
@@ -406,11 +419,11 @@ static bool write_direct_mode_table(FILE *out) {
                   "ct label set %d; }; "
                   "chain probe { type filter hook output priority %d; "
                   "ip daddr " PROBE_ADDRESS " tcp dport %d " MATCH_SYN "ct label set %d; }; ",
-                  group,                /* lead: log and drop */
-                  LABEL_CHOSEN,         /* lead: set the label */
-                  AFTER_NAT,            /* probe: the priority */
-                  (int)settings.listen, /* probe: the port */
-                  LABEL_CHOSEN);        /* probe: set the label */
+                  group,         /* lead: log and drop */
+                  LABEL_CHOSEN,  /* lead: set the label */
+                  AFTER_NAT,     /* probe: the priority */
+                  listen_port(), /* probe: the port */
+                  LABEL_CHOSEN); /* probe: set the label */
 
     if (settings.has_zones) {
         write_conntrack_zone_log_rules(out, group);
@@ -482,7 +495,7 @@ char *nft_rules_write_commands(void) {
     host_networks_read();
     (void)fputs(BEGIN_GATE_TABLE, out);
     bool ok = settings.relay ? write_relay_mode_table(out) : write_direct_mode_table(out);
-    write_dns_log_rules(out, (int)settings.listen);
+    write_dns_log_rules(out, dns_log_group());
 
     (void)fputs(END_TABLE "; " BEGIN_HOLD_TABLE, out);
     if (ok) {
