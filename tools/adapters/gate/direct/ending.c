@@ -18,7 +18,7 @@
  *                                   no acknowledgement within FIN_MS        open
  *   FIN acked    FORGED_FIN_ACKED   the receiver sends its FIN              both closed
  *   both closed  the same           the program acknowledges that FIN       gone
- *   these three                     the receiver ignores the gate's FIN     open
+ *   these three                     the receiver goes on, or closes first   open
  *                                   the program's own FIN takes its place   open
  *
  * These three are FLOW_LEAVING. "Both closed" has FIN_OF_RECEIVER, and no slot any more.

@@ -19,7 +19,7 @@
  *   FROM         EVENT                                                       TO
  *   SYN_FIRST    the gate drops it, or the program has repeated it           SYN_LATER
  *   any          the flow is admitted while no SYN is held                   SYN_AWAITED
- *   SYN_AWAITED  the next SYN passes, or the flow waits for a slot again     SYN_LATER */
+ *   SYN_AWAITED  the next SYN passes                                         SYN_LATER */
 #include <netinet/tcp.h>
 #include <string.h>
 

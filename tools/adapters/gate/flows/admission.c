@@ -16,7 +16,7 @@
  *   count messages, and one was left prepaid       either       see first_message_use_prepaid()
  *   any other case                                 WITH_SLOT    PAID: the library has counted it
  *
- * A flow that is admitted without a slot of the gate has PAYMENT_NONE. A flow that has lost its
+ * A waiting flow that is admitted without a slot of the gate drops its plan. One that has lost its
  * slot while under way makes no plan: it asks for a slot alone, and keeps its payment.
  *
  *   CLAIM BEFORE      EVENT                            CLAIM AFTER    A WAITING FLOW IS THEN
