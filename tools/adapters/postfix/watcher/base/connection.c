@@ -8,7 +8,21 @@
  *
  * With tlsproxy(8), that socket leads only to the proxy, so the watcher also keeps a copy of the
  * TCP socket. It ends the two in turn, and so the receiver sees QUIT, close_notify and FIN without
- * a pause, as it does without slotshare. */
+ * a pause, as it does without slotshare.
+ *
+ *   phase         event                                 next phase
+ *   BUSY          smtp(8) leaves it, without a copy     POLLED
+ *                 smtp(8) caches it, with a copy        IDLE
+ *                 smtp(8) ends it, with a copy          AWAITS_PROXY, or AWAITS_FIN without a proxy
+ *   IDLE          connection_send_quit(), or kept_ms    AWAITS_PROXY, or AWAITS_FIN without a proxy
+ *                 the other end of the copy closes      as in AWAITS_PROXY or AWAITS_FIN
+ *   AWAITS_PROXY  tlsproxy closes, or PROXY_QUIT_MS     AWAITS_FIN, or POLLED without a TCP copy
+ *   AWAITS_FIN    the receiver closes, or CLOSE_MS      the slot is released
+ *   POLLED        a poll finds it no longer open        LINGERING
+ *   LINGERING     the receiver has had time to notice   the slot is released
+ *
+ * connection_assign_to_job() leads back to BUSY: for a reuse, and when the session goes on through
+ * tlsproxy. `use` is the coarser view that other files have. */
 #include <errno.h>
 #include <netinet/tcp.h>
 #include <stdio.h>
@@ -32,7 +46,7 @@ enum {
     PROXY_QUIT_MS = 500,  /* tlsproxy has this time to end a session after QUIT */
     HANDSHAKE_MS = 2000, /* if tlsproxy's handshake takes longer, the TCP socket's copy is closed */
 
-    /* The pause between two polls is a fraction of the time since smtp(8) left the connection. */
+    /* The pause between two polls is a fraction of the time since `wait_began_at`. */
     POLL_DIVISOR = 16,
     POLL_MIN_MS = 5,
     POLL_MAX_MS = 100
@@ -41,6 +55,64 @@ enum {
 enum { STILL_OPEN = -1 }; /* a result of poll_linger_ms() */
 
 struct connections connections = TAILQ_HEAD_INITIALIZER(connections);
+
+/* ---- phases ---- */
+
+enum phase {
+    PHASE_BUSY,
+    PHASE_IDLE,
+    PHASE_AWAITS_PROXY,
+    PHASE_AWAITS_FIN,
+    PHASE_POLLED,
+    PHASE_LINGERING
+};
+
+static bool has_copy(const struct connection *connection) {
+    return connection->copy >= 0;
+}
+
+/* Does the socket of smtp(8), and so `copy`, lead to tlsproxy instead of the receiver? */
+static bool leads_to_proxy(const struct connection *connection) {
+    return connection->proxy_cookie != 0;
+}
+
+static enum phase phase_of(const struct connection *connection) {
+    if (connection->use == USE_BUSY) {
+        return PHASE_BUSY;
+    }
+    if (!has_copy(connection)) {
+        return connection->closed_at == 0 ? PHASE_POLLED : PHASE_LINGERING;
+    }
+    if (connection->use != USE_ENDING) {
+        return PHASE_IDLE;
+    }
+    return leads_to_proxy(connection) ? PHASE_AWAITS_PROXY : PHASE_AWAITS_FIN;
+}
+
+static void enter_busy(struct connection *connection, struct job *job) {
+    events_close(&connection->copy);
+    connection->use = USE_BUSY;
+    connection->job = job;
+    connection->promised_to = NULL;
+    connection->closed_at = 0;
+}
+
+/* Leave PHASE_BUSY. adopt_copy() can then spare the connection the polling. */
+static void enter_polled(struct connection *connection, enum ending ending) {
+    connection->use = ending == ENDING_QUIT ? USE_ENDING : USE_LOOSE;
+    connection->poll_at = now;
+    connection->wait_began_at = now;
+}
+
+static void enter_lingering(struct connection *connection) {
+    connection->use = USE_ENDING;
+    connection->closed_at = now;
+}
+
+static void stop_taking_mail(struct connection *connection) {
+    connection->use = USE_ENDING;
+    connection->promised_to = NULL;
+}
 
 void connection_forget(struct connection *connection) {
     events_close(&connection->copy);
@@ -59,13 +131,22 @@ static void release_connection(struct connection *connection) {
  * tlsproxy close the last descriptor of the TCP socket: the reply to QUIT would then reset the
  * connection, and hide the receiver's FIN. */
 static void shut_down_copy(const struct connection *connection) {
-    if (connection->proxy_cookie == 0 || connection->tcp_copy >= 0) {
+    if (!leads_to_proxy(connection) || connection->tcp_copy >= 0) {
         (void)shutdown(connection->copy, SHUT_WR);
     }
 }
 
+/* Let the TCP socket take the place of the closed socket to tlsproxy, whose cookie goes with it. */
+static void enter_awaits_fin_after_proxy(struct connection *connection) {
+    connection->copy = connection->tcp_copy;
+    connection->tcp_copy = -1;
+    connection->proxy_cookie = 0;
+    connection->wait_began_at = now;
+    shut_down_copy(connection);
+}
+
 /* Close the socket to tlsproxy, and go on with the TCP socket, as if there had been no proxy.
- * @return false: the watcher has no copy of that */
+ * @return false: the watcher has no copy of that, so the connection is polled from now on */
 static bool switch_to_tcp_copy(struct connection *connection) {
     events_close(&connection->copy);
     if (connection->tcp_copy < 0 ||
@@ -73,11 +154,7 @@ static bool switch_to_tcp_copy(struct connection *connection) {
         return false;
     }
 
-    connection->copy = connection->tcp_copy;
-    connection->tcp_copy = -1;
-    connection->proxy_cookie = 0;
-    connection->left_at = now;
-    shut_down_copy(connection);
+    enter_awaits_fin_after_proxy(connection);
     return true;
 }
 
@@ -85,7 +162,7 @@ static bool switch_to_tcp_copy(struct connection *connection) {
  * is tlsproxy, the receiver may still have the connection. */
 static void on_copy_hangup(struct event_source *source) {
     struct connection *connection = (struct connection *)source;
-    if (connection->proxy_cookie == 0) {
+    if (!leads_to_proxy(connection)) {
         release_connection(connection);
         return;
     }
@@ -95,10 +172,11 @@ static void on_copy_hangup(struct event_source *source) {
          * receiver. */
         connection->receiver_has_ended = connection->use == USE_ENDING;
     }
-    connection->use = USE_ENDING;
-    connection->promised_to = NULL;
+    stop_taking_mail(connection);
     connection->poll_at = now;
 }
+
+/* ---- what smtp(8) and the scheduler do with a connection ---- */
 
 struct path connection_path_of_job(const struct job *job) {
     struct path path;
@@ -174,11 +252,7 @@ void connection_assign_to_job(struct connection *connection, struct job *job) {
         earlier->job = NULL;
     }
 
-    events_close(&connection->copy);
-    connection->use = USE_BUSY;
-    connection->job = job;
-    connection->promised_to = NULL;
-    connection->closed_at = 0;
+    enter_busy(connection, job);
 }
 
 /* Watch the copy of an idle or ending connection for the receiver's FIN.
@@ -202,9 +276,7 @@ static bool adopt_copy(struct connection *connection, enum ending ending, int co
 
 void connection_on_smtp_client_close(struct connection *connection, enum ending ending, int copy) {
     if (connection->use == USE_BUSY) {
-        connection->use = ending == ENDING_QUIT ? USE_ENDING : USE_LOOSE;
-        connection->poll_at = now;
-        connection->left_at = now;
+        enter_polled(connection, ending);
         /* Only a session that has broken off can leave a message under way. */
         connection->in_transaction &= ending == ENDING_OTHER;
         route_refresh_limits(&connection->route, /* recipients = */ 1, /* max_age_ms = */ 0);
@@ -229,9 +301,8 @@ void connection_send_quit(struct connection *connection) {
 
     (void)send(connection->copy, quit, strlen(quit), MSG_DONTWAIT | MSG_NOSIGNAL);
     shut_down_copy(connection);
-    connection->use = USE_ENDING;
-    connection->promised_to = NULL;
-    connection->left_at = now;
+    stop_taking_mail(connection);
+    connection->wait_began_at = now;
 }
 
 /* ---- polling ---- */
@@ -273,8 +344,26 @@ enum address_state connections_address_reachability(const struct path *path) {
     return state;
 }
 
+static void note_half_closed(struct connection *connection) {
+    connection->receiver_has_ended = false; /* tlsproxy has closed first */
+    connection->half_closed_at = now;
+}
+
+/* Return for how long after `closed_at` the receiver may count one that the kernel has dropped. */
+static int64_t linger_when_gone_ms(const struct connection *connection, int64_t grace_ms) {
+    /* The grace begins at the last poll that found it half closed. The first such poll has set
+     * `closed_at`. */
+    if (connection->half_closed_at != 0) {
+        return connection->half_closed_at - connection->closed_at + grace_ms;
+    }
+    if (connection->receiver_has_ended || connection->ends.family == AF_UNSPEC) {
+        return 0;
+    }
+    return grace_ms;
+}
+
 /* Ask the kernel for the state of the connection, and note if it is half closed.
- * @return for how long after `closed_at` the receiver may still count it, or STILL_OPEN */
+ * @return how long PHASE_LINGERING lasts in all, by what is known now; or STILL_OPEN */
 static int64_t poll_linger_ms(struct connection *connection) {
     const int64_t grace_ms = connection->in_transaction ? CLOSE_MS : RESET_GRACE_MS;
 
@@ -285,18 +374,11 @@ static int64_t poll_linger_ms(struct connection *connection) {
 
     case TCP_FIN_WAIT1:
     case TCP_FIN_WAIT2:
-        connection->receiver_has_ended = false; /* tlsproxy has closed first */
-        connection->seen_at = now;
+        note_half_closed(connection);
         return CLOSE_MS;
 
     case TCP_STATE_GONE:
-        if (connection->seen_at != 0) { /* the grace begins when it was last seen half closed */
-            return connection->seen_at - connection->closed_at + grace_ms;
-        }
-        if (connection->receiver_has_ended || connection->ends.family == AF_UNSPEC) {
-            return 0;
-        }
-        return grace_ms;
+        return linger_when_gone_ms(connection, grace_ms);
 
     case TCP_STATE_UNKNOWN:
         problem_set(PROBLEM_RESOURCES,
@@ -310,61 +392,67 @@ static int64_t poll_linger_ms(struct connection *connection) {
     }
 }
 
+static void plan_next_poll(struct connection *connection, int64_t waited_ms) {
+    const bool has_limits = connection->route.limits.count > 0;
+    const int64_t pause_ms = has_limits ? waited_ms / POLL_DIVISOR : POLL_MAX_MS;
+    connection->poll_at = now + MIN(MAX(pause_ms, POLL_MIN_MS), POLL_MAX_MS);
+}
+
 /* Poll a connection of which the watcher has no copy. @return true: its slot can be released */
-static bool poll_for_end(struct connection *connection, int64_t since_left_ms) {
-    if (connection->use == USE_BUSY || now < connection->poll_at) {
+static bool poll_if_due(struct connection *connection, int64_t waited_ms) {
+    if (now < connection->poll_at) {
         return false;
     }
 
-    const bool has_limits = connection->route.limits.count > 0;
-    const int64_t pause_ms = has_limits ? since_left_ms / POLL_DIVISOR : POLL_MAX_MS;
-    connection->poll_at = now + MIN(MAX(pause_ms, POLL_MIN_MS), POLL_MAX_MS);
-
+    plan_next_poll(connection, waited_ms);
     const int64_t linger_ms = poll_linger_ms(connection);
-    if (linger_ms < 0) {
+    if (linger_ms < 0) { /* STILL_OPEN */
         return false;
     }
     if (connection->closed_at == 0) {
-        connection->use = USE_ENDING;
-        connection->closed_at = now;
+        enter_lingering(connection);
     }
     return now - connection->closed_at >= linger_ms;
 }
 
-/* Take the next step towards its end, if that is due. @return true: its slot can be released */
+/* Poll, or check the timeout of its phase. on_copy_hangup() handles the events of a copy.
+ * @return true: its slot can be released */
 static bool advance_ending(struct connection *connection) {
-    const int64_t since_left_ms = now - connection->left_at;
+    const int64_t waited_ms = now - connection->wait_began_at;
 
-    if (connection->use == USE_IDLE && since_left_ms >= settings->kept_ms) {
+    if (connection->use == USE_IDLE && waited_ms >= settings->kept_ms) {
         /* Postfix drops it now, but the copy would keep it open. */
         connection_send_quit(connection);
         return false;
     }
-    if (connection->copy < 0) {
-        return poll_for_end(connection, since_left_ms);
-    }
-    if (connection->use != USE_ENDING) {
+
+    switch (phase_of(connection)) {
+    case PHASE_AWAITS_PROXY:
+        if (waited_ms >= PROXY_QUIT_MS) {
+            (void)switch_to_tcp_copy(connection);
+        }
+        return false;
+
+    case PHASE_AWAITS_FIN:
+        return waited_ms >= CLOSE_MS;
+
+    case PHASE_POLLED:
+    case PHASE_LINGERING:
+        return poll_if_due(connection, waited_ms);
+
+    default:
         return false;
     }
-
-    /* The copy shows when the other end closes, so only timeouts are left to check. */
-    const bool leads_to_tlsproxy = connection->proxy_cookie != 0;
-    if (!leads_to_tlsproxy) {
-        return since_left_ms >= CLOSE_MS;
-    }
-    if (since_left_ms >= PROXY_QUIT_MS) {
-        (void)switch_to_tcp_copy(connection);
-    }
-    return false;
 }
 
 /* Has smtp(8) just passed the connection to tlsproxy? After a failed handshake, the job makes its
  * next request, or ends. */
 static bool may_be_in_handshake(const struct connection *connection) {
-    if (connection->use != USE_LOOSE || connection->proxy_cookie != 0 || connection->job == NULL) {
+    if (connection->use != USE_LOOSE || leads_to_proxy(connection) || connection->job == NULL) {
         return false;
     }
-    return connection->job->request.verb == VERB_NONE && now - connection->left_at < HANDSHAKE_MS;
+    return connection->job->request.verb == VERB_NONE &&
+           now - connection->wait_began_at < HANDSHAKE_MS;
 }
 
 /* The copy of the TCP socket keeps the connection open, so it may last only while the watcher would
@@ -373,7 +461,7 @@ static bool may_keep_tcp_copy(const struct connection *connection) {
     if (connection->route.limits.count == 0) {
         return false;
     }
-    return connection->use == USE_BUSY || connection->copy >= 0 || may_be_in_handshake(connection);
+    return connection->use == USE_BUSY || has_copy(connection) || may_be_in_handshake(connection);
 }
 
 bool connections_sweep(void) {

@@ -52,11 +52,11 @@ struct connection {
     /** A message is under way, so the receiver may be too busy to notice a reset. */
     bool in_transaction;
     int64_t opened_at;
-    int64_t left_at;   /**< when smtp(8) left it, or the watcher last took a step to end it */
-    int64_t closed_at; /**< when a poll first found it no longer open; 0: none has */
-    int64_t poll_at;   /**< when the kernel is next asked for its state */
+    int64_t wait_began_at; /**< when smtp(8) left it, or the wait for tlsproxy or a FIN began */
+    int64_t closed_at;     /**< when a poll first found it no longer open; 0: none has */
+    int64_t poll_at;       /**< when the kernel is next asked for its state */
     int64_t spare_at; /**< from then on, other nodes get its slot when it is idle; 0: not planned */
-    int64_t seen_at;  /**< when the kernel last had it half closed; 0: never */
+    int64_t half_closed_at; /**< when the kernel last had it half closed; 0: never */
 };
 TAILQ_HEAD(connections, connection);
 extern struct connections connections;

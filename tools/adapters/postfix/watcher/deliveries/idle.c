@@ -11,7 +11,13 @@
  * Other nodes get it when this one has run out of mail. While Postfix has more, it follows each
  * delivery that ends with a new one. So the mail has run out if none has followed for
  * OTHER_NODES_MS. At the end of a backlog, that time passes while the connections still serve the
- * waiting jobs, and the slots need not stay idle for it. */
+ * waiting jobs, and the slots need not stay idle for it.
+ *
+ * Each pass of the scheduler calls two functions that end connections, in this order:
+ *
+ * 1. idle_close_for_other_waiters(), before any is promised. It refreshes their snapshots.
+ * 2. idle_close_unwanted_connections(), for those that no job has taken. It uses those snapshots.
+ */
 #include <stdio.h>
 #include <string.h>
 
@@ -250,19 +256,38 @@ static bool must_end_for_other_mail(const struct connection *connection) {
     return must_leave_slot_to(connection, rivals, other_program_waits_for_slot(connection));
 }
 
+/* A *hand-over* of the slot to other nodes is planned when the connection is idle and they may want
+ * it. Only a new delivery cancels the plan, so its time also runs while waiting jobs reuse it. */
+static void plan_hand_over(struct connection *connection) {
+    connection->spare_at = now + OTHER_NODES_MS;
+}
+
+static void cancel_hand_over(struct connection *connection) {
+    connection->spare_at = 0;
+}
+
+static bool hand_over_is_planned(const struct connection *connection) {
+    return connection->spare_at != 0;
+}
+
+static bool hand_over_is_due(const struct connection *connection) {
+    return hand_over_is_planned(connection) && now >= connection->spare_at;
+}
+
 /* Has this node run out of mail for the connection, while other nodes may want its slot? */
 static bool idle_connection_is_unneeded(const struct connection *connection) {
-    if (connection->spare_at != 0 && now >= connection->spare_at) {
+    if (hand_over_is_due(connection)) {
         return true;
     }
-    return now - connection->left_at >= OTHER_NODES_MS && other_nodes_may_want_slot(connection);
+    return now - connection->wait_began_at >= OTHER_NODES_MS &&
+           other_nodes_may_want_slot(connection);
 }
 
 void idle_on_new_delivery(const struct route *route) {
     struct connection *connection;
     TAILQ_FOREACH(connection, &connections, link) {
         if (connection->route.limits.key == route->limits.key) {
-            connection->spare_at = 0;
+            cancel_hand_over(connection);
         }
     }
 }
@@ -277,8 +302,8 @@ void idle_close_for_other_waiters(void) {
         route_refresh_limits(&connection->route, /* recipients = */ 1, SNAPSHOT_MS);
         if (must_end_for_other_mail(connection)) {
             connection_send_quit(connection);
-        } else if (connection->spare_at == 0 && other_nodes_may_want_slot(connection)) {
-            connection->spare_at = now + OTHER_NODES_MS;
+        } else if (!hand_over_is_planned(connection) && other_nodes_may_want_slot(connection)) {
+            plan_hand_over(connection);
         }
     }
 }
@@ -323,7 +348,7 @@ static bool has_unserved_waiters(const struct connection *connection) {
 void idle_close_unwanted_connections(void) {
     struct connection *connection;
     TAILQ_FOREACH(connection, &connections, link) {
-        const int64_t idle_ms = now - connection->left_at;
+        const int64_t idle_ms = now - connection->wait_began_at;
         if (!is_idle_and_unpromised(connection) || idle_ms < NEXT_MESSAGE_MS) {
             continue;
         }
@@ -361,14 +386,26 @@ static bool read_routes_via_preferred_hosts(const struct job *job,
     return true;
 }
 
-/* Set `route` to the route on which the job would use this connection, from new snapshots.
+/* Set `route` to that of the connection. A job without known hosts keeps it, so it gets that job's
+ * sender. */
+static void copy_route_with_own_sender(const struct job *job, const struct connection *connection,
+                                       struct route *route) {
+    *route = connection->route;
+    if (job->host_count == 0 && strcmp(route->sender, job_sender(job)) != 0) {
+        route_init_and_read_limits(route, job->service, job_sender(job), connection->route.domain,
+                                   connection->route.host, job->recipients);
+    }
+}
+
+/* Set `route` to the route on which the job would use this connection. This also takes a new
+ * snapshot of the connection's own route.
  *
  * Postfix also reuses a connection of another domain with the same MX address. That is right
  * only if the same counters apply to both. There are three cases:
  *
+ * - The connection's host is *foreign*. The routes through all most preferred hosts are compared.
  * - No hosts of the job are known. It takes the connection's route, with its own sender.
  * - The connection's host is one of the job's. The route through that host is compared.
- * - The connection's host is *foreign*. The routes through all most preferred hosts are compared.
  *
  * @return false: the job has other limits than the connection */
 static bool read_route_for_reuse(const struct job *job, struct connection *connection,
@@ -376,11 +413,7 @@ static bool read_route_for_reuse(const struct job *job, struct connection *conne
     const bool is_foreign_host = job->host_count != 0 && !job_has_mx_host(job, connection->host);
 
     route_refresh_limits(&connection->route, job->recipients, /* max_age_ms = */ 0);
-    *route = connection->route;
-    if (job->host_count == 0 && strcmp(route->sender, job_sender(job)) != 0) {
-        route_init_and_read_limits(route, job->service, job_sender(job), connection->route.domain,
-                                   connection->route.host, job->recipients);
-    }
+    copy_route_with_own_sender(job, connection, route);
 
     if (is_foreign_host) {
         return read_routes_via_preferred_hosts(job, connection, route);
