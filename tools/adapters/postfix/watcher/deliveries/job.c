@@ -149,8 +149,7 @@ void job_send_verdict(struct job *job, enum verdict verdict, const char *text) {
     job_enter_state(job, state_after_verdict(job->request.verb, verdict));
 
     char packet[ANSWER_BYTES];
-    const bool shim_knows_senders = job->due_at != 0; /* an earlier shim sends no due time */
-    if (shim_knows_senders && segment_limits_depend_on_sender()) {
+    if (job_shim_knows_senders(job) && segment_limits_depend_on_sender()) {
         (void)send(job->client, &(char){VERDICT_BY_SENDER}, 1, MSG_DONTWAIT | MSG_NOSIGNAL);
     }
 
@@ -214,7 +213,7 @@ void job_defer(struct job *job, const struct route *route, const char *reason) {
                     job->queue_id, reason);
     }
 
-    job->is_on_detour = false;
+    job_end_detour(job);
     if (is_left_to_back_off(job, route)) {
         resume_forget(job);
         backlog_add(ONLY_SUSPENDED_MAIL, job->born_at, route, &(struct equal_hosts){0},
@@ -276,8 +275,9 @@ static void insert_job_round_robin_by_sender(struct job *job) {
 static void check_sender_is_known(const struct request *request) {
     /* A delivery that has outlived a watcher names its sender, but may announce no recipients,
      * because those were counted already. */
+    const bool shim_knows_senders = request->due_at != 0; /* as job_shim_knows_senders() */
     const bool is_known =
-        request->due_at != 0 && (request->recipients > 0 || request->sender[0] != '\0');
+        shim_knows_senders && (request->recipients > 0 || request->sender[0] != '\0');
 
     if (segment_config_depends_on_sender() && !is_known) {
         problem_set(PROBLEM_SENDERS,
@@ -319,7 +319,7 @@ struct job *job_begin(int client, const struct request *request) {
 static void retry_after_detour(const struct job *job) {
     backlog_expect_more_deferrals();
 
-    if (job->sent_to == NULL) {
+    if (!job_was_sent_to_equal_host(job)) {
         /* A silent address has caused the detour, not a limit. If Postfix has tried other
          * addresses, a retry would only ask them again too soon. */
         if (job->visits.count == 0 && !job->was_put_off) {
@@ -389,7 +389,8 @@ static bool is_presumed_accepted(const struct job *job, enum ending ending) {
     }
 
     /* A shim before 0.5.0 names no stages, and reports only refusals. */
-    const bool was_sent_without_stages = job->counted > 0 && job->request.stage == STAGE_ONLY;
+    const bool was_sent_without_stages =
+        job_has_begun_transaction(job) && job->request.stage == STAGE_ONLY;
     return was_sent_without_stages && ending != ENDING_OTHER &&
            job->result.progress < PROGRESS_MAIL_REJECTED;
 }
@@ -399,7 +400,7 @@ static void on_smtp_client_closed_connection(struct job *job, struct connection 
                                              enum ending ending, int copy) {
     receipt_close(&job->receipt);
     recent_facts_set(RECENT_DEAD, connection->path.text, /* is_true = */ false);
-    if (job->counted > 0 && !job->was_put_off) {
+    if (job_has_begun_transaction(job) && !job->was_put_off) {
         recent_facts_set(RECENT_PUT_OFF, connection->host, /* is_true = */ false);
     }
 
@@ -407,7 +408,7 @@ static void on_smtp_client_closed_connection(struct job *job, struct connection 
     result_note(job, &connection->route, is_accepted ? PROGRESS_ACCEPTED : PROGRESS_CONNECTED);
     resume_note_visit(job, connection);
 
-    if (job->counted > 0 || ending == ENDING_OPAQUE) {
+    if (job_has_begun_transaction(job) || ending == ENDING_OPAQUE) {
         booking_cancel(&job->booking);
     }
     if (ending == ENDING_OPAQUE) {
@@ -423,9 +424,10 @@ static void on_smtp_client_closed_connection(struct job *job, struct connection 
 }
 
 static void on_acceptance(struct job *job, const struct connection *connection) {
-    const struct request *last = &job->request;
-    if (last->stage == STAGE_ACCEPTED && last->recipients < job->recipients) {
-        job->recipients -= last->recipients; /* the next MX host needs no quota for these */
+    /* A notification does not replace job->request, so that is still the last "send". */
+    const struct request *last_send = &job->request;
+    if (last_send->stage == STAGE_ACCEPTED && last_send->recipients < job->recipients) {
+        job->recipients -= last_send->recipients; /* the next host needs no quota for these */
     }
     result_note(job, &connection->route, PROGRESS_ACCEPTED);
 }
@@ -449,7 +451,7 @@ static bool is_refusal_of_sole_recipient(const struct job *job) {
 /* A pace must not hold mail that some of its recipients accept. So if a delivery has several, its
  * refusal is reported only at the end of the session. A 4xx reply then outranks a 5xx. */
 static void note_refusal(struct job *job, const struct connection *connection, const char *reply) {
-    const bool refuses_session = job->counted == 0;
+    const bool refuses_session = !job_has_begun_transaction(job);
     if (refuses_session || is_refusal_of_sole_recipient(job)) {
         report_reply(job, connection, reply);
         return;
@@ -470,6 +472,14 @@ static void report_kept_refusal(struct job *job, const struct connection *connec
     job->refusal[0] = '\0';
 }
 
+/* The receiver has answered the mail with a 4xx. */
+static void note_put_off(struct job *job, const struct connection *connection) {
+    job->was_put_off = true;
+    job_resume_detour(job);
+    recent_facts_set(RECENT_DEFERRED, job->queue_id, /* is_true = */ true);
+    recent_facts_set(RECENT_PUT_OFF, connection->host, /* is_true = */ true);
+}
+
 static void on_reply(struct job *job, struct connection *connection, const char *reply) {
     connection->in_transaction = false;
     if (reply[0] == REPLY_TEMPORARY) {
@@ -483,13 +493,10 @@ static void on_reply(struct job *job, struct connection *connection, const char 
     }
 
     note_refusal(job, connection, reply);
-    if (job->counted == 0) { /* the receiver refuses the session */
+    if (!job_has_begun_transaction(job)) { /* the receiver refuses the session */
         recent_facts_set(RECENT_DEAD, connection->host, /* is_true = */ true);
     } else if (reply[0] == REPLY_TEMPORARY) {
-        job->was_put_off = true;
-        job->is_on_detour = job->sent_to != NULL;
-        recent_facts_set(RECENT_DEFERRED, job->queue_id, /* is_true = */ true);
-        recent_facts_set(RECENT_PUT_OFF, connection->host, /* is_true = */ true);
+        note_put_off(job, connection);
     }
     result_note_refusal(job, &connection->route, reply);
 }

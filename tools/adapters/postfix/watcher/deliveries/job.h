@@ -26,7 +26,18 @@
  *   ENDED         -       -       -      -       -
  *
  * Only job_enter_state() changes the state, and it releases all that the new one may not hold.
- * invariants.c checks the table.
+ * invariants.c checks the table. No state resets any other field.
+ *
+ * Apart from its state, a job can be on a *detour*: it was turned away from one address, so that
+ * Postfix tries the next. Postfix does not come back, so if the job ends there, the watcher may
+ * retry the message.
+ *
+ *   event                                              detour
+ *   an equal MX host has capacity (see `sent_to`)      begins
+ *   its address is known to time out                   begins
+ *   a transaction is about to begin                    ends
+ *   a 4xx in a transaction, once `sent_to` is set      resumes: the full host is still untried
+ *   the watcher defers the message                     ends: job_defer() decides about the retry
  */
 #include <stdbool.h>
 #include <stdint.h>
@@ -92,12 +103,12 @@ struct job {
     char retried_for[NAME_BYTES]; /**< the domain for which the watcher has retried it; "": none */
     char refusal[REPLY_BYTES];    /**< a reply in this session that is not reported yet; "": none */
     bool was_put_off;             /**< a receiver has deferred it in this attempt */
-    unsigned recipients;   /**< recipients of this delivery, as far as they are known; at least 1 */
-    unsigned announced;    /**< recipients that its next session will have; 0: unknown */
-    int64_t born_at;       /**< when the message was queued, in seconds since 1970 */
-    bool is_original;      /**< its queue file is no copy, so its lifetime began at born_at */
-    bool is_last_attempt;  /**< its lifetime is over, so a deferral would bounce it */
-    int64_t deadline;      /**< when it is deferred if it still waits; all its waits count */
+    unsigned recipients;  /**< recipients of this delivery, as far as they are known; at least 1 */
+    unsigned announced;   /**< recipients of its first transaction; 0: unknown, or that has begun */
+    int64_t born_at;      /**< when the message was queued, in seconds since 1970 */
+    bool is_original;     /**< its queue file is no copy, so its lifetime began at born_at */
+    bool is_last_attempt; /**< its lifetime is over, so a deferral would bounce it */
+    int64_t deadline;     /**< when it is deferred if it still waits; all its waits count */
     int64_t last_deadline; /**< the later deadline that applies if a deferral would bounce mail */
 
     /* The request */
@@ -121,8 +132,9 @@ struct job {
     unsigned connects; /**< calls of connect() so far */
     struct visits visits;
     struct route detour; /**< the route that the job was last turned away from, to try another */
-    bool is_on_detour;   /**< no receiver has decided about its mail since */
-    /** The MX host of equal preference with capacity that the job was sent on to; NULL: none. */
+    bool is_on_detour;   /**< see the table above */
+    /** The MX host of equal preference with capacity that the job was last sent on to; NULL: none.
+     * It is never reset. */
     const struct mx_host *sent_to;
 
     /* What it holds for its next connection */
@@ -131,7 +143,7 @@ struct job {
     struct route slot_route; /**< the route for which the slot was acquired */
     int64_t slot_at;         /**< when `slot` was acquired */
     struct booking booking;  /**< the reservation of its message in the rate limits */
-    unsigned counted;        /**< recipients that are counted for the present session */
+    unsigned counted;        /**< recipients that are counted since it got its connection */
     bool owes_quota;         /**< only windows of up to a minute have counted them so far */
 
     struct receipt receipt; /**< for content that awaits its reply */
@@ -179,6 +191,40 @@ void job_hold_slot(struct job *job, slotshare_slot slot, const struct route *rou
 
 /** Return the idle connection that is promised to it; NULL: none. */
 struct connection *job_find_promised_idle_connection(const struct job *job);
+
+/** Has the present session been allowed to send MAIL? Its recipients are counted at that moment. */
+static inline bool job_has_begun_transaction(const struct job *job) {
+    return job->counted > 0;
+}
+
+/** Is its shim recent enough to know of senders? An earlier one sends no due time. */
+static inline bool job_shim_knows_senders(const struct job *job) {
+    return job->due_at != 0;
+}
+
+static inline bool job_was_sent_to_equal_host(const struct job *job) {
+    return job->sent_to != NULL;
+}
+
+/** @param route  the one that the job is turned away from */
+static inline void job_begin_detour(struct job *job, const struct route *route) {
+    job->detour = *route;
+    job->is_on_detour = true;
+}
+
+static inline void job_end_detour(struct job *job) {
+    job->is_on_detour = false;
+}
+
+/** After a 4xx, Postfix goes on without the host that was full, so that detour is not over. */
+static inline void job_resume_detour(struct job *job) {
+    job->is_on_detour = job_was_sent_to_equal_host(job);
+}
+
+/** Use up its time to wait, as if its deadline had come. */
+static inline void job_expire_deadline(struct job *job, int64_t now_ms) {
+    job->deadline = now_ms;
+}
 
 /** Identify a message's recipients for one next hop, for receipt.h. */
 static inline uint64_t job_mail_id(const struct job *job) {

@@ -130,7 +130,8 @@ void rates_register_demand(struct job *job, const struct route *route, const str
 
 /* A session sends the request "send" in up to three phases, in this order. If the route has a quota
  * and the shim can ask before the content, the first phase sets job->owes_quota. The quotas are
- * then left out of the first two phases, and are counted in the third. */
+ * then left out of the first two phases, and are counted in the third, which clears that flag.
+ * job->counted begins at 0 whenever the job gets a connection, and so the phases begin again. */
 enum phase {
     PHASE_MESSAGE,    /* before MAIL: count the message and its known recipients */
     PHASE_RECIPIENTS, /* before a further RCPT: count only the recipients that are new */
@@ -141,7 +142,7 @@ static enum phase phase_of_request(const struct job *job) {
     if (job->request.stage == STAGE_ACCEPTED) {
         return PHASE_CONTENT;
     }
-    return job->counted == 0 ? PHASE_MESSAGE : PHASE_RECIPIENTS;
+    return job_has_begun_transaction(job) ? PHASE_RECIPIENTS : PHASE_MESSAGE;
 }
 
 /* Answer "send" with a permission, and release what is no longer needed of the reservation. */
@@ -153,7 +154,7 @@ static void allow_message(struct job *job) {
         return;
     }
 
-    job->announced = 0;
+    job->announced = 0; /* a further session has only the recipients that are left */
     job->counted = MAX(job->counted, job->request.recipients);
     if (job->counted >= job->recipients) {
         if (job->owes_quota) {
@@ -249,7 +250,7 @@ static int count_message(const struct job *job, const struct route *route) {
 /* As count_message(), when a limit is expected to refuse. A quota counts only the content, but
  * an exhausted one keeps the transaction from beginning, so it is asked first. */
 static int ask_exhausted_limit(const struct job *job, const struct route *route) {
-    if (job->counted == 0 && job->owes_quota) { /* this is true only in PHASE_MESSAGE */
+    if (!job_has_begun_transaction(job) && job->owes_quota) { /* only in PHASE_MESSAGE */
         const struct slotshare_connection names = route_connection_names(route);
         const int result = slotshare_private_check_message(
             segment.handle, &names, uncounted_recipients(job), SLOTSHARE_COUNT_ACCEPTED);
@@ -265,7 +266,7 @@ static void note_transaction(struct job *job, struct connection *connection) {
     connection->in_transaction = true;
     recent_facts_set(RECENT_DEAD, connection->host, /* is_true = */ false);
     recent_facts_set(RECENT_DEAD, connection->path.text, /* is_true = */ false);
-    job->is_on_detour = false;
+    job_end_detour(job);
 }
 
 /* Let the request "send" stay unanswered, or defer the message if waiting is in vain.
@@ -292,11 +293,11 @@ static void wait_in_session_or_refuse(struct job *job, const struct route *route
 
 /* Make one call of the library for the request.
  * @param exhausted  the limit that is expected to refuse, so that the call shows the demand to the
- *                   bridge; NULL: the call is expected to count the request
+ *                   bridge. If it has capacity after all, the request is counted. NULL: none
  * @param was_rated  the route had a rate limit for messages before its last snapshot
  * @return true: the message may go on */
-static bool count_or_show_demand(struct job *job, const struct route *route,
-                                 const struct bound *exhausted, bool was_rated) {
+static bool try_to_count(struct job *job, const struct route *route, const struct bound *exhausted,
+                         bool was_rated) {
     job->next_try = now + DEMAND_EVERY_MS;
     const int result = segment_note_result(exhausted != NULL ? ask_exhausted_limit(job, route)
                                                              : count_message(job, route));
@@ -330,7 +331,7 @@ static void refresh_route_for_message(struct connection *connection, const struc
 /* Until a session has counted anything, decide whether its quotas wait for PHASE_CONTENT. They
  * cannot with STAGE_ONLY, because that shim does not ask again before the content. */
 static void decide_when_quotas_count(struct job *job, const struct route *route) {
-    if (job->counted == 0) {
+    if (!job_has_begun_transaction(job)) {
         job->owes_quota = job->request.stage == STAGE_ATTEMPT && route->limits.has_quota;
     }
 }
@@ -361,7 +362,7 @@ void rates_try_to_admit_message(struct job *job) {
 
     const struct bound *exhausted = find_limit_holding_back(job, route);
     const bool asks_library = exhausted == NULL || is_due_to_show_demand(job, exhausted);
-    if (asks_library && count_or_show_demand(job, route, exhausted, was_rated)) {
+    if (asks_library && try_to_count(job, route, exhausted, was_rated)) {
         allow_message(job);
         return;
     }

@@ -232,7 +232,7 @@ static void prepare_turn(struct job *job) {
 
     if (must_defer_behind_backlog(job)) {
         job->standing = STANDING_BEHIND;
-        job->deadline = now;
+        job_expire_deadline(job, now);
     }
 }
 
@@ -242,6 +242,31 @@ static void prepare_turn(struct job *job) {
 static bool skips_waiting_for_turn(const struct job *job) {
     return job->standing == STANDING_BEHIND || resume_is_active(job) ||
            recent_facts_contain(RECENT_SLOW_LOOKUPS, job->domain);
+}
+
+/* Reserve capacity for the job's message at this candidate.
+ * @param exhausted  set to the rate limit that refuses it; NULL: none
+ * @return true: the job needs no new slot there: it has no limits, or an idle connection */
+static bool reserve_and_try_without_slot(struct job *job, struct route *route,
+                                         const struct bound **exhausted) {
+    *exhausted = rates_reserve_for_message(job, route);
+    if (route->result != SLOTSHARE_OK || *exhausted != NULL) {
+        return false;
+    }
+    return route->limits.count == 0 ||
+           idle_promise_connection_to_job(job, route, /* by_domain = */ false);
+}
+
+/* Take a free slot for a candidate that lacks nothing else. A waiting job gets its slot from
+ * segment.queue instead. @return true: the job has got one */
+static bool take_free_slot(struct job *job, const struct candidate *candidate,
+                           const struct bound *exhausted) {
+    if (exhausted != NULL || candidate->route.result != SLOTSHARE_OK || job->state == JOB_WAITING) {
+        return false;
+    }
+
+    try_acquire_without_waiting(job, candidate);
+    return job->has_slot;
 }
 
 /* Answer "turn", unless the job waits. The answer is always to go on: a job without a slot is
@@ -260,28 +285,13 @@ static void try_to_admit_turn(struct job *job) {
 
     refresh_candidate_limits(job);
 
-    /* Three steps follow, each over all candidates. They end as soon as the job may go on. */
+    /* Prefer a candidate that needs no new slot, and then one that has a free slot. */
     bool may_go = job->has_slot || segment_is_absent();
-
-    /* Prefer a candidate that needs no new slot, because it has no limits or an idle connection. */
     for (unsigned i = 0; !may_go && i < job->candidates; i++) {
-        struct route *route = &job->candidate[i].route;
-        exhausted[i] = rates_reserve_for_message(job, route);
-        if (route->result == SLOTSHARE_OK && exhausted[i] == NULL) {
-            may_go = route->limits.count == 0 ||
-                     idle_promise_connection_to_job(job, route, /* by_domain = */ false);
-        }
+        may_go = reserve_and_try_without_slot(job, &job->candidate[i].route, &exhausted[i]);
     }
-
-    /* Otherwise, take a slot that is free. A waiting job gets its slot from segment.queue. */
     for (unsigned i = 0; !may_go && i < job->candidates; i++) {
-        struct candidate *candidate = &job->candidate[i];
-        const bool lacks_only_slot =
-            exhausted[i] == NULL && candidate->route.result == SLOTSHARE_OK;
-        if (lacks_only_slot && job->state != JOB_WAITING) {
-            try_acquire_without_waiting(job, candidate);
-            may_go = job->has_slot;
-        }
+        may_go = take_free_slot(job, &job->candidate[i], exhausted[i]);
     }
 
     /* Otherwise, wait for all candidates at once. */
@@ -297,7 +307,7 @@ static void try_to_admit_turn(struct job *job) {
     }
 
     if (!may_go) {
-        job->deadline = now; /* so that it does not wait in connect() either */
+        job_expire_deadline(job, now); /* so that it does not wait in connect() either */
     }
     job_send_verdict(job, VERDICT_GO, "");
 }
@@ -445,7 +455,8 @@ static enum verdict choose_equal_host(struct job *job) {
 }
 
 /* Handle a new request to connect. Its first host is the one that Postfix has chosen, and the
- * others are those that it could as well have chosen. */
+ * others are those that it could as well have chosen. Each request begins without candidates
+ * (job_handle_request()), so the chosen host becomes the only one, candidate[0]. */
 static void prepare_connect(struct job *job) {
     const struct request *request = &job->request;
     const struct mx_host *chosen = &request->host[0];
@@ -480,7 +491,7 @@ static void prepare_connect(struct job *job) {
  * While the answer is not late yet (ADDRESS_CALLED), the job only stays as it is. Once the answer
  * is late (ADDRESS_SILENT), the job is parked, or is sent on to its next address.
  * @return true: the job must not connect now */
-static bool wait_for_address_to_answer(struct job *job, const struct route *route) {
+static bool hold_back_if_address_is_unanswered(struct job *job, const struct route *route) {
     const struct path path = connection_path_of_job(job);
     if (route->limits.count == 0) {
         return false;
@@ -494,8 +505,7 @@ static bool wait_for_address_to_answer(struct job *job, const struct route *rout
     job_enter_state(job, JOB_PARKED);
     job->deadline = now + settings->wait_ms; /* this is no wait for a limit */
     if (recent_facts_contain(RECENT_DEAD, path.text) && !waiting_deferral_could_bounce(job)) {
-        job->detour = *route;
-        job->is_on_detour = true;
+        job_begin_detour(job, route);
         result_note(job, route, PROGRESS_UNREACHABLE);
         job_send_verdict(job, VERDICT_NOT_THIS, "not tried: other connections to it time out");
     }
@@ -503,7 +513,7 @@ static bool wait_for_address_to_answer(struct job *job, const struct route *rout
 }
 
 /* Refuse a job for a reason that no slot would remove. @return true: it has got its answer */
-static bool refuse_without_trying(struct job *job, const struct route *route) {
+static bool refuse_if_no_slot_would_help(struct job *job, const struct route *route) {
     if (job->announced > 1 && rates_refuse_oversized_message(job, route, job->announced)) {
         return true;
     }
@@ -536,7 +546,7 @@ static bool connect_if_slot_is_free(struct job *job, struct candidate *candidate
 
 /* Turn the job away from this route if an equal host has capacity. A waiting job looks for one only
  * every SNAPSHOT_MS. @return true: the job has got its answer */
-static bool try_detour(struct job *job, const struct route *route) {
+static bool send_on_detour_if_possible(struct job *job, const struct route *route) {
     if (job->state == JOB_WAITING && now - job->detour_at < SNAPSHOT_MS) {
         return false;
     }
@@ -549,8 +559,7 @@ static bool try_detour(struct job *job, const struct route *route) {
 
     char reason[REASON_TEXT_BYTES];
     route_explain_refusal(route, job->recipients, reason, sizeof reason);
-    job->detour = *route;
-    job->is_on_detour = true;
+    job_begin_detour(job, route);
     job_send_verdict(job, verdict, reason);
     return true;
 }
@@ -574,10 +583,31 @@ static void wait_or_refuse(struct job *job, struct candidate *candidate,
     job_refuse(job, route);
 }
 
+/* Nothing but its limits can keep the job from connecting now. */
+static void connect_detour_or_wait(struct job *job, struct candidate *candidate) {
+    struct route *route = &candidate->route;
+    const struct bound *exhausted = rates_reserve_for_message(job, route);
+
+    const bool lacks_only_slot = route->result == SLOTSHARE_OK && exhausted == NULL;
+    if (lacks_only_slot && connect_if_slot_is_free(job, candidate)) {
+        return;
+    }
+    if (!send_on_detour_if_possible(job, route)) {
+        wait_or_refuse(job, candidate, exhausted);
+    }
+}
+
+/* Let a job that an earlier pass has parked compete for a slot again. */
+static void unpark(struct job *job) {
+    if (job->state == JOB_PARKED) {
+        job_enter_state(job, JOB_TRYING);
+    }
+}
+
 /* Answer "connect", unless the job waits. */
 static void try_to_admit_connect(struct job *job) {
-    struct candidate *candidate = &job->candidate[0];
-    struct route *route = &candidate->route;
+    struct candidate *candidate = &job->candidate[0]; /* prepare_connect() fills it in */
+    const struct route *route = &candidate->route;
 
     if (segment_is_absent() ||
         !settings_address_needs_slot(job->request.address, job->request.port)) {
@@ -597,28 +627,20 @@ static void try_to_admit_connect(struct job *job) {
 
     refresh_candidate_limits(job);
     const bool is_behind_backlog = job->standing == STANDING_BEHIND && route->limits.count > 0;
-    if (refuse_without_trying(job, route)) {
+    if (refuse_if_no_slot_would_help(job, route)) {
         return;
     }
-    if (!is_behind_backlog && wait_for_address_to_answer(job, route)) {
+    if (!is_behind_backlog && hold_back_if_address_is_unanswered(job, route)) {
         return;
     }
-    if (job->state == JOB_PARKED) {
-        job_enter_state(job, JOB_TRYING);
-    }
+
+    unpark(job);
     if (is_behind_backlog) {
         wait_or_refuse(job, candidate, /* exhausted = */ NULL);
         return;
     }
 
-    const struct bound *exhausted = rates_reserve_for_message(job, route);
-    const bool lacks_only_slot = route->result == SLOTSHARE_OK && exhausted == NULL;
-    if (lacks_only_slot && connect_if_slot_is_free(job, candidate)) {
-        return;
-    }
-    if (!try_detour(job, route)) {
-        wait_or_refuse(job, candidate, exhausted);
-    }
+    connect_detour_or_wait(job, candidate);
 }
 
 /* ---- a pass ---- */
