@@ -9,7 +9,18 @@
  * A retry takes a while to reach smtp(8), so the retries on their way count as if they had used
  * their limits already. A *pace* is a limit that comes from a receiver's refusals. It can pause
  * a *stream*, the mail with the same binding, source address, sender and domain, and then lets one
- * message through as a *probe*. */
+ * message through as a *probe*.
+ *
+ * A line records what is known about its next message:
+ *
+ *   field         set by                                 cleared
+ *   refused_at    each refusal                           never
+ *   limit         each refusal by a limit                never
+ *   hold          a refusal, for the report              after ARRIVAL_MS, or in an empty line
+ *   fits_at       a limit's refusal with no retry ahead  by lanes_end_turn(), or in an empty line
+ *   passing_size  the same; the search lowers it         by lanes_end_turn()
+ *
+ * lanes_end_turn() is called whenever a visit retries that message, or moves it to another line. */
 #include "base/macros.h"
 #include "tools/adapters/lib/service/booking.h"
 #include "tools/adapters/lib/service/events.h"
@@ -88,6 +99,10 @@ static bool has_spare_quota;
 
 /* ---- retries on their way ---- */
 
+static size_t retries_count(void) {
+    return retry_count;
+}
+
 static struct retry *find_retry(uint64_t key) {
     for (size_t i = 0; i < retry_count; i++) {
         if (retries[i].key == key) {
@@ -95,6 +110,10 @@ static struct retry *find_retry(uint64_t key) {
         }
     }
     return NULL;
+}
+
+static bool retries_contain(const struct deferred *message) {
+    return find_retry(message->keyed.key) != NULL;
 }
 
 /* Ask Postfix to retry a message, and free its record. The caller has checked that `retries`
@@ -380,7 +399,7 @@ static struct obstacle obstacle_at_limit(const struct place *place, const struct
 
     /* A message keeps its turn for a slot while it waits for another limit. Otherwise, it could go
      * back and forth between two busy lines for ever. */
-    const bool has_turn = limits_slots(bound) && line_key == place->destination->passed_line;
+    const bool has_turn = limits_slots(bound) && line_key == place->destination->kept_turn_in;
     const struct ahead ahead =
         has_turn ? (struct ahead){0} : count_retries_in_line(line_key, bound);
 
@@ -420,7 +439,7 @@ static struct obstacle find_obstacle(const struct place *place, const struct rou
 
 /* Build the route of a message from a new snapshot. This also updates the priority of its
  * destination, and cuts its recipients to the most that its limits ever admit. */
-static void refresh_route(const struct place *place, struct route *route) {
+static void refresh_place_and_route(const struct place *place, struct route *route) {
     struct destination *destination = place->destination;
     struct deferred *message = place->message;
 
@@ -461,19 +480,20 @@ static void record_hold(struct line *line, const struct bound *bound, unsigned r
                                .reserved = bound->reserved};
 }
 
-/* If a quota is too small for the line's next message, note how large one may be that passes it. */
-static void update_spare_quota(struct line *line, const struct bound *bound, unsigned recipients) {
+/* If a quota is too small for the line's next message, note how large one may be that passes it.
+ * The search only lowers that size. */
+static void reset_passing_size(struct line *line, const struct bound *bound, unsigned recipients) {
     const int unused = MAX(bound->share - bound->in_use, bound->limit - bound->cluster_in_use);
     const bool is_too_large =
         bound_counts_accepted(bound) && !bound->is_closed && !bound_has_room(bound, recipients);
 
     if (is_too_large) {
         const int smaller_cost = bound_cost_of_message(bound, recipients) - 1;
-        line->spare = MIN(unused, smaller_cost);
+        line->passing_size = MIN(unused, smaller_cost);
     } else {
-        line->spare = 0;
+        line->passing_size = 0;
     }
-    has_spare_quota |= line->spare > 0;
+    has_spare_quota |= line->passing_size > 0;
 }
 
 /* Note when the line's next message would fit, for line_saves_capacity(). */
@@ -509,11 +529,11 @@ static enum visit keep_waiting(struct line *line, const struct route *route, uns
         return VISIT_BUSY;
     }
 
-    update_spare_quota(line, bound, recipients);
+    reset_passing_size(line, bound, recipients);
 
     /* The bridge knows only the size of the last refused message, so do not replace the request of
      * a smaller one at once. */
-    if (retry_needs_larger_share(bound) && now - line->spare_asked_at > SEARCH_EVERY_MS / 2) {
+    if (retry_needs_larger_share(bound) && now - line->passer_asked_at > SEARCH_EVERY_MS / 2) {
         request_larger_share(route, bound, recipients);
     }
 
@@ -536,18 +556,19 @@ static bool lets_newest_pass(const struct place *oldest, const struct route *rou
  * @param route  that of the oldest; it becomes that of the result */
 static const struct place *choose_newest(const struct place *oldest, struct route *route) {
     const struct place *newest = lanes_newest_untried(oldest);
-    refresh_route(newest, route);
+    refresh_place_and_route(newest, route);
 
     if (newest->destination == oldest->destination &&
         find_obstacle(newest, route).line != NO_LINE) {
-        refresh_route(oldest, route);
+        refresh_place_and_route(oldest, route);
         return oldest;
     }
     return newest;
 }
 
+/* If another limit refuses the destination, it keeps the turn that it has had in its old line. */
 static void move_to_line_of(struct destination *destination, struct obstacle obstacle) {
-    destination->passed_line = obstacle.bound != NULL ? destination->line : NO_LINE;
+    destination->kept_turn_in = obstacle.bound != NULL ? destination->line : NO_LINE;
     destination->line = obstacle.line;
     lanes_update(destination);
 }
@@ -556,7 +577,7 @@ static void move_to_line_of(struct destination *destination, struct obstacle obs
  * @param snapshots  grows by one for each choice, although choose_newest() takes up to two more */
 static const struct place *choose_message(const struct place *oldest, struct route *route,
                                           unsigned *snapshots) {
-    refresh_route(oldest, route);
+    refresh_place_and_route(oldest, route);
     (*snapshots)++;
 
     if (lets_newest_pass(oldest, route)) {
@@ -572,10 +593,18 @@ static void retry_chosen_message(const struct place *chosen, const struct place 
     start_retry(chosen->message, route);
 }
 
+/* The line's turn has led to a retry, so the destination needs to keep no turn in another line. */
+static void use_up_kept_turn(struct destination *destination) {
+    destination->kept_turn_in = NO_LINE;
+}
+
+/* The pass has reached SNAPSHOTS_MAX, and ends. The line goes last, like one that was served. */
+#define VISIT_OUT_OF_BUDGET VISIT_SERVED
+
 /* Retry at most one message of the line. Messages before it are dropped if they are on their way
  * already, and move to another line if they wait for something else.
  * @param snapshots  counts the messages that this pass has looked at
- * @return VISIT_SERVED: a retry has started, or the pass has reached SNAPSHOTS_MAX and ends;
+ * @return VISIT_SERVED: a retry has started; VISIT_OUT_OF_BUDGET;
  *         VISIT_BUSY: no service has room, or retries are ahead; VISIT_FULL: the line must wait */
 static enum visit visit_line(struct line *line, unsigned *snapshots) {
     if (now - line->hold.at > ARRIVAL_MS) {
@@ -590,7 +619,7 @@ static enum visit visit_line(struct line *line, unsigned *snapshots) {
 
         struct route route;
         const struct place *chosen = choose_message(oldest, &route, snapshots);
-        if (find_retry(chosen->message->keyed.key) != NULL) {
+        if (retries_contain(chosen->message)) {
             backlog_remove(chosen->message); /* a listing has shown it on its way */
             continue;
         }
@@ -603,20 +632,20 @@ static enum visit visit_line(struct line *line, unsigned *snapshots) {
         struct destination *destination = chosen->destination;
         lanes_end_turn(destination);
         if (obstacle.line == NO_LINE) {
-            destination->passed_line = NO_LINE;
+            use_up_kept_turn(destination);
             retry_chosen_message(chosen, oldest, &route);
             return VISIT_SERVED;
         }
         move_to_line_of(destination, obstacle);
     }
-    return VISIT_SERVED;
+    return VISIT_OUT_OF_BUDGET;
 }
 
 static bool pass_may_continue(unsigned visits, unsigned snapshots) {
     if (visits >= VISITS_MAX || snapshots >= SNAPSHOTS_MAX) {
         return false;
     }
-    return retry_count < RETRIES_MAX && flush_has_room();
+    return retries_count() < RETRIES_MAX && flush_has_room();
 }
 
 static void retry_mail_that_limits_admit(void) {
@@ -625,7 +654,7 @@ static void retry_mail_that_limits_admit(void) {
         int64_t until;
         size_t retries, messages;
     } rest;
-    if (now < rest.until && retry_count == rest.retries && backlog_count() == rest.messages) {
+    if (now < rest.until && retries_count() == rest.retries && backlog_count() == rest.messages) {
         return;
     }
 
@@ -641,29 +670,29 @@ static void retry_mail_that_limits_admit(void) {
     }
 
     rest.until = line == NULL ? now + REST_MS : 0;
-    rest.retries = retry_count;
+    rest.retries = retries_count();
     rest.messages = backlog_count();
 }
 
 static bool can_start_retry(const struct deferred *message, const struct destination *destination) {
-    if (message->is_settling || retry_count == RETRIES_MAX || !flush_has_room()) {
+    if (message->is_settling || retries_count() == RETRIES_MAX || !flush_has_room()) {
         return false;
     }
-    return find_retry(message->keyed.key) == NULL && service_has_room(destination->service);
+    return !retries_contain(message) && service_has_room(destination->service);
 }
 
 /* This message cannot pass the larger one, so let the search look only at smaller ones. */
 static void look_only_at_smaller_than(const struct deferred *message, struct line *line) {
-    line->spare = (int)message->recipients - 1;
+    line->passing_size = (int)message->recipients - 1;
 }
 
 /* A quota may have room for a large message only tomorrow. So a smaller deferred message passes it,
- * as new mail does. */
+ * as new mail does. That is no turn of the line, which stays with the large message. */
 static void pass_larger_message(struct deferred *message) {
     const struct place *place = &message->place[0];
     struct destination *destination = place->destination;
     struct line *line = lanes_find_line(destination->line);
-    if (line == NULL || line->spare < (int)message->recipients) {
+    if (line == NULL || line->passing_size < (int)message->recipients) {
         return;
     }
     if (!can_start_retry(message, destination)) {
@@ -671,7 +700,7 @@ static void pass_larger_message(struct deferred *message) {
     }
 
     struct route route;
-    refresh_route(place, &route);
+    refresh_place_and_route(place, &route);
     const struct obstacle obstacle = find_obstacle(place, &route);
 
     const bool may_pass = !backlog_saves_capacity_of(&route);
@@ -696,7 +725,7 @@ static void pass_larger_message(struct deferred *message) {
     look_only_at_smaller_than(message, line);
     if (may_pass && retry_needs_larger_share(obstacle.bound)) {
         request_larger_share(&route, obstacle.bound, message->recipients);
-        line->spare_asked_at = now;
+        line->passer_asked_at = now;
     }
 }
 

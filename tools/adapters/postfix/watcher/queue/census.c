@@ -150,7 +150,7 @@ static void learn_class_of_domains(const char *sender_domain, const char *recipi
 /* Learn from the current message, which takes this route. A next hop that is not the domain of
  * a recipient is a relay. Postfix tries each next hop soon, so mail for a domain that stays
  * unknown is taken to wait for a relay, too. */
-static void learn_class_from_listed_message(const struct route *route) {
+static void learn_class_from_current_message(const struct route *route) {
     for (size_t i = 0; i < current.domain_count; i++) {
         if (strcmp(current.domain[i], route->domain) == 0) {
             learn_class_of_domains(current.sender, route->domain, route);
@@ -364,7 +364,7 @@ static void learn_class_from_running_jobs(const char *queue_id) {
     const struct job *job;
     TAILQ_FOREACH(job, &jobs, link) {
         if (strcmp(job->queue_id, queue_id) == 0 && route_of_job(job) != NULL) {
-            learn_class_from_listed_message(route_of_job(job));
+            learn_class_from_current_message(route_of_job(job));
         }
     }
 }
@@ -397,7 +397,7 @@ static uint64_t key_of_route_names(const struct deferral *deferral) {
  * double the cost of a listing, so only the first one of each route is used to update
  * `listed_routes`, the backlog, `learned` and the class.
  * @return the route's class; NULL: it has no limits, or there is no room for a class */
-static struct mail_class *note_listed_route(const struct deferral *deferral) {
+static struct mail_class *learn_route_once_per_listing(const struct deferral *deferral) {
     const uint64_t key = key_of_route_names(deferral);
     const struct known_class *known = table_find(&listed_routes, key);
     if (known != NULL) {
@@ -419,7 +419,7 @@ static struct mail_class *note_listed_route(const struct deferral *deferral) {
 
     /* The first message of a class shows where untried mail with the same domains will go. */
     if (class->being_listed.messages == 0) {
-        learn_class_from_listed_message(&route);
+        learn_class_from_current_message(&route);
     }
 
     /* A pace or a failing next hop holds only some routes of a class. The class takes the first
@@ -431,7 +431,7 @@ static struct mail_class *note_listed_route(const struct deferral *deferral) {
 }
 
 void census_note_deferral(const struct deferral *deferral) {
-    struct mail_class *class = note_listed_route(deferral);
+    struct mail_class *class = learn_route_once_per_listing(deferral);
     if (class == NULL) {
         return;
     }

@@ -235,7 +235,7 @@ void lanes_end_turn(const struct destination *destination) {
 
     line->first_turns = has_passed_others ? line->first_turns + 1 : 0;
     line->fits_at = 0;
-    line->spare = 0;
+    line->passing_size = 0;
     line->hold.until = now;
 
     TAILQ_REMOVE(lane->list, lane, link);

@@ -34,8 +34,8 @@ struct line {
      * wait for that. */
     int64_t fits_at;
     /** If a quota has no room for that message: the most recipients of one that could pass it. */
-    int spare;
-    int64_t spare_asked_at; /**< when such a one has last asked for a larger share */
+    int passing_size;
+    int64_t passer_asked_at; /**< when such a one has last asked for a larger share */
 };
 
 struct destination {
@@ -46,7 +46,7 @@ struct destination {
     struct heap_node *untried;  /**< its places that no receiver has deferred, newest first */
     struct lane *lane;          /**< NULL: it has no places */
     uint64_t line;              /**< where it waits; 0: nothing has refused it yet */
-    uint64_t passed_line;       /**< where its next message has had its turn already; 0: nowhere */
+    uint64_t kept_turn_in;      /**< where its next message has had its turn already; 0: nowhere */
     bool goes_first;            /**< the setting `first` gives it priority */
     bool was_passed; /**< at a pace, its last turn went to a newer message than its oldest */
 

@@ -5,7 +5,15 @@
  * The backlog needs listings soon after a refusal, because Postfix can then defer more mail
  * without asking the watcher. They also measure the *pressure*: how near the waiting mail is to
  * filling Postfix's active queue. But a listing slows Postfix down, so each pause grows with
- * the time that the last listing took. */
+ * the time that the last listing took.
+ *
+ *   a listing is due                  after a pause of
+ *   the limits have changed           none, if there is a backlog
+ *   the backlog needs one             pause_for_backlog_ms(), and pause_per_work() times the last
+ * one the active queue may fill         ms_until_active_queue_can_fill(), and pause_per_work()
+ * times it the census needs one              census_max_listing_interval_ms()
+ *
+ * While the queue stays empty, a listing that is due is left out for up to EMPTY_MS. */
 #include "tools/adapters/postfix/watcher/queue/listing.h"
 
 #include <stdio.h>
@@ -65,6 +73,7 @@ enum pressure listing_pressure(void) {
     return pressure;
 }
 
+/* Unlike listing_pressure(), this notes that mail waits, which makes listings more frequent. */
 enum pressure listing_poll_pressure(void) {
     if (segment_limits_depend_on_sender()) {
         return PRESSURE_NONE;
@@ -207,6 +216,25 @@ static uint64_t count_loads(void) {
     return stat.rules;
 }
 
+static bool active_queue_may_clog(void) {
+    if (segment_limits_depend_on_sender()) {
+        return false;
+    }
+    return pressure == PRESSURE_ACUTE || now - waited_at < SOON_MS;
+}
+
+static bool listing_is_wanted(int64_t rested_ms, bool may_clog) {
+    if (rested_ms >= pause_for_backlog_ms()) {
+        return true;
+    }
+    return may_clog && rested_ms >= ms_until_active_queue_can_fill();
+}
+
+/* A large backlog takes seconds to list, so the active queue could fill in the usual pause. */
+static int64_t pause_per_work(bool may_clog) {
+    return may_clog && pressure == PRESSURE_LATENT ? 1 : PAUSE_PER_WORK;
+}
+
 static bool listing_is_due(void) {
     if (backlog_count() > 0 && listing.loads != count_loads()) {
         return true; /* the limits have changed, so deferred mail may wait for one that is gone */
@@ -214,14 +242,9 @@ static bool listing_is_due(void) {
 
     const int64_t took_ms = listing.ended_at - listing.began_at;
     const int64_t rested_ms = now - listing.ended_at;
-    const bool may_clog = !segment_limits_depend_on_sender() &&
-                          (pressure == PRESSURE_ACUTE || now - waited_at < SOON_MS);
-    const bool is_wanted = rested_ms >= pause_for_backlog_ms() ||
-                           (may_clog && rested_ms >= ms_until_active_queue_can_fill());
+    const bool may_clog = active_queue_may_clog();
 
-    /* A large backlog takes seconds to list, so the active queue could fill in the usual pause. */
-    const int64_t pause_per_work = may_clog && pressure == PRESSURE_LATENT ? 1 : PAUSE_PER_WORK;
-    if (is_wanted && rested_ms >= pause_per_work * took_ms) {
+    if (listing_is_wanted(rested_ms, may_clog) && rested_ms >= pause_per_work(may_clog) * took_ms) {
         return true;
     }
     return rested_ms >= census_max_listing_interval_ms(took_ms);
@@ -231,7 +254,8 @@ void listing_start_if_due(void) {
     static const struct listing_handlers handlers = {.message = on_message,
                                                      .deferral = on_deferral};
 
-    if (listing.began_at == 0) {
+    const bool is_first_listing = listing.began_at == 0;
+    if (is_first_listing) {
         backlog_expect_more_deferrals(); /* after the refusals of an earlier watcher */
     } else if (listing.is_running || !listing_is_due() || queue_is_still_empty()) {
         return;
