@@ -512,7 +512,9 @@ static struct hop read_top_hop(struct reader *in, const struct own_hops *own,
  *
  * - At the top, it is true if the envelope shows the filter's port.
  * - After a requeued hop, the port is no longer known, so it is true if the list has any port.
- * - After an own hop, it is false. */
+ * - After an own hop, it is false.
+ *
+ * Mail on the filter's port has passed the filter, whatever its headers show. */
 static struct trail follow_own_hops(struct reader *in, const struct own_hops *own,
                                     const struct envelope *envelope) {
     const bool has_filter = own->trust != NULL && strstr(own->trust, "port:") != NULL;

@@ -76,6 +76,12 @@ static struct queue_manager queue_manager;
 static char unanswered_turn[PACKET_BYTES]; /* the request "turn", until it is answered; else "" */
 static char deferral_reason[2 * REASON_BYTES];
 
+/* Only the close() of a queue file resets `delivery`. Without one, nothing shows where a delivery
+ * ends, so no flag may be set that would affect the next one. */
+static bool has_queue_file(void) {
+    return delivery.fd >= 0;
+}
+
 char *delivery_refusal_reason(void) {
     return deferral_reason;
 }
@@ -114,7 +120,7 @@ unsigned long long socket_cookie(int fd) {
 /* Postfix only renames a queue file, so it is as old as its message. @return 0: unknown */
 static long long queue_file_creation_time(void) {
     struct statx file;
-    if (delivery.fd < 0 || statx(delivery.fd, "", AT_EMPTY_PATH, STATX_BTIME, &file) != 0) {
+    if (!has_queue_file() || statx(delivery.fd, "", AT_EMPTY_PATH, STATX_BTIME, &file) != 0) {
         return 0;
     }
 
@@ -126,7 +132,7 @@ static long long queue_file_creation_time(void) {
  * this retry. @return 0: unknown */
 static long long queue_file_due_time(void) {
     struct stat file;
-    if (delivery.fd < 0 || fstat(delivery.fd, &file) != 0) {
+    if (!has_queue_file() || fstat(delivery.fd, &file) != 0) {
         return 0;
     }
     return file.st_mtime > 0 ? file.st_mtime : 0;
@@ -135,7 +141,7 @@ static long long queue_file_due_time(void) {
 /* Return the queue ID, or "-" if there is no queue file. */
 static const char *queue_id(void) {
     const char *slash = strrchr(delivery.file, '/'); /* the queue can be hashed */
-    if (delivery.fd < 0) {
+    if (!has_queue_file()) {
         return "-";
     }
     return slash != NULL ? slash + 1 : delivery.file;
@@ -152,6 +158,11 @@ static bool announce_delivery_to_watcher(void) {
                                 loss[0] != '\0' ? " " : "", loss);
 }
 
+/* @return false: no watcher runs */
+static bool reconnect_and_announce(void) {
+    return watcher_reconnect() && announce_delivery_to_watcher();
+}
+
 /* Is the delivery's open file still in this queue, which is ACTIVE or INCOMING? */
 static bool is_in_queue(const char *queue, const struct stat *file) {
     char path[sizeof INCOMING + sizeof delivery.file];
@@ -165,7 +176,7 @@ static bool is_in_queue(const char *queue, const struct stat *file) {
  * twice. */
 static bool has_left_queue(void) {
     struct stat file;
-    if (delivery.fd < 0 || fstat(delivery.fd, &file) != 0) {
+    if (!has_queue_file() || fstat(delivery.fd, &file) != 0) {
         return false;
     }
     return !is_in_queue(ACTIVE, &file) && !is_in_queue(INCOMING, &file) &&
@@ -189,16 +200,14 @@ static void set_deferral_reason(const char *reason, bool retry_early) {
 /* Refuse this connection, and all further ones of the delivery. @return VERDICT_DEFER */
 static enum verdict refuse_delivery(const char *reason, bool retry_early) {
     set_deferral_reason(reason, retry_early);
-
-    /* Without a queue file, nothing shows where the delivery ends, so the refusal must not last. */
-    delivery.is_refused = delivery.fd >= 0;
+    delivery.is_refused = has_queue_file();
     return VERDICT_DEFER;
 }
 
 /* Send a request, after the request "job" if the watcher does not know the delivery yet. Without a
  * queue file, each request counts as a new delivery. @return false: the watcher has ended */
 static bool announce_and_send_request(const char *request) {
-    if (!delivery.is_announced || delivery.fd < 0) {
+    if (!delivery.is_announced || !has_queue_file()) {
         delivery.is_announced = true;
         (void)announce_delivery_to_watcher();
     }
@@ -270,7 +279,7 @@ static enum verdict apply_watcher_verdict(enum verdict verdict, const char *reas
         }
         return verdict;
     case VERDICT_EQUAL_HOST:
-        delivery.is_restricted |= delivery.fd >= 0;
+        delivery.is_restricted |= has_queue_file();
         set_deferral_reason(reason, /* retry_early = */ true);
         return VERDICT_DEFER;
     case VERDICT_NOT_THIS:
@@ -318,7 +327,7 @@ static void report_end_to_watcher(void) {
 }
 
 void delivery_on_lookup(const char *name) {
-    if (delivery.fd >= 0 && delivery.next_hop[0] == '\0' && name != NULL) {
+    if (has_queue_file() && delivery.next_hop[0] == '\0' && name != NULL) {
         (void)snprintf(delivery.next_hop, sizeof delivery.next_hop, "%s", name);
     }
 }
@@ -329,11 +338,7 @@ static void report_failed_lookup_to_watcher(void) {
         return;
     }
 
-    bool is_sent = announce_delivery_to_watcher();
-    if (!is_sent && watcher_reconnect()) {
-        is_sent = announce_delivery_to_watcher();
-    }
-    if (is_sent) {
+    if (announce_delivery_to_watcher() || reconnect_and_announce()) {
         (void)watcher_send_request(NO_ATTACHMENT, "done %s %s", outcome_name(OUTCOME_FAILED),
                                    delivery.next_hop);
     }
@@ -347,7 +352,7 @@ void delivery_on_file_close(int fd) {
 }
 
 void delivery_request_turn(const char *domain, const char *hosts) {
-    if (delivery.fd < 0 || delivery.has_requested_turn) {
+    if (!has_queue_file() || delivery.has_requested_turn) {
         return;
     }
 
@@ -358,13 +363,13 @@ void delivery_request_turn(const char *domain, const char *hosts) {
     }
 
     /* The watcher has ended, or this is the first request of the process. */
-    if (watcher_reconnect() && announce_delivery_to_watcher()) {
+    if (reconnect_and_announce()) {
         (void)announce_and_send_request(unanswered_turn);
     }
 }
 
 void delivery_after_read(int fd, const char *data, size_t size) {
-    if (delivery.fd < 0) {
+    if (!has_queue_file()) {
         queue_manager_on_read(&queue_manager, fd, data, size);
     }
 }
@@ -449,9 +454,16 @@ enum verdict delivery_ask_to_connect(int fd, const struct sockaddr *to) {
     return apply_watcher_verdict(verdict, reason);
 }
 
+/* A permission to reuse carries "DOMAIN HOST", which the reason of a later refusal must name.
+ * @return false: the answer has another form */
+static bool store_names_of_reused_connection(const char *answer) {
+    _Static_assert(NAME_BYTES > 255, "the format below reads up to 255 bytes");
+    return sscanf(answer, "%255s %255s", delivery.names.domain, delivery.names.host) == 2;
+}
+
 enum verdict delivery_ask_to_reuse_connection(int fd) {
     char request[PACKET_BYTES];
-    char reason[REASON_BYTES];
+    char answer[REASON_BYTES];
     char address[INET6_ADDRSTRLEN] = "-";
     struct sockaddr_storage storage = {0};
     struct sockaddr *peer = (struct sockaddr *)&storage;
@@ -472,18 +484,16 @@ enum verdict delivery_ask_to_reuse_connection(int fd) {
     (void)snprintf(request, sizeof request, "reuse %llu %s %u", socket_cookie(fd), address,
                    is_tcp ? ip_port(peer) : 0U);
 
-    const enum verdict verdict = ask_watcher_with_retry(request, reason);
+    const enum verdict verdict = ask_watcher_with_retry(request, answer);
     if (verdict == VERDICT_NONE) { /* refuse only the cached connection, so that Postfix connects */
-        return apply_watcher_verdict(VERDICT_NOT_THIS, reason);
+        return apply_watcher_verdict(VERDICT_NOT_THIS, answer);
     }
     if (verdict == VERDICT_GO || verdict == VERDICT_GO_RATED) {
-        /* This answer carries "DOMAIN HOST", which the reason of a later refusal must name. */
-        _Static_assert(NAME_BYTES > 255, "the format below reads up to 255 bytes");
-        if (sscanf(reason, "%255s %255s", delivery.names.domain, delivery.names.host) != 2) {
+        if (!store_names_of_reused_connection(answer)) {
             return VERDICT_DEFER;
         }
     }
-    return apply_watcher_verdict(verdict, reason);
+    return apply_watcher_verdict(verdict, answer);
 }
 
 unsigned delivery_uncounted_recipients(void) {
@@ -494,7 +504,7 @@ enum verdict delivery_ask_to_send(unsigned recipients, enum stage stage, bool is
     char request[sizeof "send 4294967295 accepted"]; /* the longest one */
     char reason[REASON_BYTES];
 
-    delivery.has_had_transaction = delivery.fd >= 0;
+    delivery.has_had_transaction = has_queue_file();
     delivery.recipients = 0; /* a further session has only those that are left */
     (void)snprintf(request, sizeof request, "send %u %s", recipients, stage_name(stage));
 
@@ -518,7 +528,7 @@ void delivery_pause_for_next_delivery(void) {
 
 void delivery_report_smtp_reply(const char *reply, bool is_for_mail) {
     if (is_for_mail) {
-        delivery.was_deferred |= reply[0] == '4' && delivery.fd >= 0;
+        delivery.was_deferred |= reply[0] == '4' && has_queue_file();
 
         /* A 5xx after a 4xx can be the "no valid recipients" that answers a pipelined DATA. */
         delivery.was_rejected |= reply[0] == '5' && !delivery.was_deferred;

@@ -36,9 +36,36 @@ static struct session {
     struct dialogue dialogue;
 } session = {.fd = -1};
 
-/* Does the session have a slot, so that the watcher wants to know what happens on it? */
+/* Fail all further writes. The session is no longer followed, so its socket is never kept idle or
+ * passed to tlsproxy. A slot that it has stays held, and its end is still reported with "left". */
+static void refuse_session(void) {
+    session.verdict = VERDICT_DEFER;
+}
+
+static bool session_is_refused(void) {
+    return session.verdict == VERDICT_DEFER;
+}
+
+/* Does the session have a slot and no refusal, so that the watcher wants to know what happens? */
 static bool session_is_limited(void) {
     return session.verdict == VERDICT_GO || session.verdict == VERDICT_GO_RATED;
+}
+
+/* The *hand-over* to tlsproxy: `verdict` and `may_move_to_proxy` outlast the close() of a session,
+ * and the next EHLO on another socket inherits the verdict. session_connect() allows that, and
+ * these three functions restrict and use it. */
+
+static void cancel_hand_over(void) {
+    session.may_move_to_proxy = false;
+}
+
+/* smtp(8) passes a connection on only in the middle of a session, before any mail. */
+static void restrict_hand_over_at_close(enum ending ending) {
+    session.may_move_to_proxy &= ending == ENDING_OTHER && !session.dialogue.has_mail;
+}
+
+static enum verdict handed_over_verdict(void) {
+    return session.may_move_to_proxy ? session.verdict : VERDICT_UNCOUNTED;
 }
 
 /* Report both ends of the connection, so that the watcher can ask the kernel about its state. */
@@ -70,7 +97,7 @@ int session_connect(int fd, const struct sockaddr *to, socklen_t length) {
         session = (struct session){.fd = fd, .verdict = verdict, .may_move_to_proxy = true};
         report_socket_endpoints(fd, to);
     } else if (session.fd < 0) { /* during a session, this would be the server of a lookup table */
-        session.may_move_to_proxy = false;
+        cancel_hand_over();
     }
 
     errno = saved_errno;
@@ -85,8 +112,7 @@ static bool starts_with(const char *data, size_t size, const char *text) {
 static void detect_session_on_new_fd(int fd, const char *data, size_t size) {
     /* The session goes on through tlsproxy, with the slot that its connect() has got. */
     if (starts_with(data, size, "EHLO ") || starts_with(data, size, "HELO ")) {
-        const enum verdict verdict =
-            session.may_move_to_proxy ? session.verdict : VERDICT_UNCOUNTED;
+        const enum verdict verdict = handed_over_verdict();
         session = (struct session){.fd = fd, .verdict = verdict};
         if (session_is_limited()) {
             (void)watcher_send_request(NO_ATTACHMENT, "alias %llu", socket_cookie(fd));
@@ -125,7 +151,7 @@ static void count_attempt(const char *commands, size_t size) {
 
     session.must_count_accepted |= verdict == VERDICT_GO_TO_CONTENT;
     if (verdict == VERDICT_DEFER) {
-        session.verdict = VERDICT_DEFER;
+        refuse_session();
     }
 }
 
@@ -140,7 +166,7 @@ static void count_accepted_recipients(void) {
     session.must_count_accepted = false;
     const bool is_rated = session.verdict == VERDICT_GO_RATED;
     if (delivery_ask_to_send(accepted, STAGE_ACCEPTED, is_rated) == VERDICT_DEFER) {
-        session.verdict = VERDICT_DEFER;
+        refuse_session();
         /* After a failed write of content, Postfix would wait minutes for an early reply. */
         (void)shutdown(session.fd, SHUT_RD);
     }
@@ -176,7 +202,7 @@ bool session_ask_to_write(int fd, enum layer layer, const char *data, size_t siz
             count_attempt(data, size);
         }
     }
-    return session.verdict != VERDICT_DEFER;
+    return !session_is_refused();
 }
 
 void session_after_write(int fd, enum layer layer, const char *data, ssize_t size) {
@@ -244,7 +270,7 @@ bool session_before_close(int fd) {
         getpeername(fd, (struct sockaddr *)&peer, &(socklen_t){sizeof peer}) == 0;
     const enum ending ending = classify_session_end(is_connected);
 
-    session.may_move_to_proxy &= ending == ENDING_OTHER && !session.dialogue.has_mail;
+    restrict_hand_over_at_close(ending);
     if (may_be_passed_to_proxy()) {
         (void)watcher_send_request(fd, "alias 0"); /* 0: the socket to tlsproxy is not known yet */
     }

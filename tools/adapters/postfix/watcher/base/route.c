@@ -88,10 +88,19 @@ static bool has_same_priority(const struct route *one, const struct route *other
            route_has_flag(other, SLOTSHARE_DETAIL_GOES_FIRST);
 }
 
+/* Take new snapshots of two routes. @return true: the configuration treats them alike, with the
+ * same sections and the same priority */
+static bool snapshot_both_and_compare(struct route *one, struct route *other) {
+    return snapshot_route_limits(one, /* recipients = */ 1) ==
+               snapshot_route_limits(other, /* recipients = */ 1) &&
+           has_same_priority(one, other);
+}
+
 /* Set the route's binding. Hosting panels generate names that leave no room in the identity for
  * the address and the sender. Such a name is shortened and gets a hash, unless the
- * configuration spells it out, so that another ending would change its limits. */
-static void set_binding(struct route *route, const char *name) {
+ * configuration spells it out, so that another ending would change its limits. Finding
+ * that out replaces the route's snapshot, so the caller takes a new one afterwards. */
+static void choose_binding_name(struct route *route, const char *name) {
     enum { HASH_BYTES = sizeof "-01234567" - 1 };
     const char *address = settings_find_service(route->service)->address;
     const size_t address_bytes =
@@ -107,9 +116,7 @@ static void set_binding(struct route *route, const char *name) {
     struct route other = *route;
     const size_t kept_length = max_length - HASH_BYTES;
     memset(other.binding + kept_length, '-', strlen(other.binding + kept_length));
-    if (snapshot_route_limits(&other, /* recipients = */ 1) ==
-            snapshot_route_limits(route, /* recipients = */ 1) &&
-        has_same_priority(&other, route)) {
+    if (snapshot_both_and_compare(&other, route)) {
         (void)snprintf(route->binding + kept_length, HASH_BYTES + 1, "-%08x",
                        (unsigned)limits_hash_name(name));
     }
@@ -126,7 +133,7 @@ static void choose_shared_binding(struct route *route, uint64_t sections, unsign
     }
 
     struct route shared = *route;
-    set_binding(&shared, leader->name);
+    choose_binding_name(&shared, leader->name);
     const bool has_same_sections = snapshot_route_limits(&shared, recipients) == sections;
     if (has_same_sections && shared.limits.key != route->limits.key &&
         has_same_priority(&shared, route)) {
@@ -142,7 +149,7 @@ void route_init_and_read_limits(struct route *route, const char *service, const 
     (void)snprintf(route->domain, sizeof route->domain, "%s", domain);
     (void)snprintf(route->host, sizeof route->host, "%s", host);
 
-    set_binding(route, settings->binding != NULL ? settings->binding : service);
+    choose_binding_name(route, settings->binding != NULL ? settings->binding : service);
     const uint64_t sections = snapshot_route_limits(route, recipients);
     if (settings->binding == NULL) {
         choose_shared_binding(route, sections, recipients);
