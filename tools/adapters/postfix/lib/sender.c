@@ -54,7 +54,7 @@ enum {
 
 /* Return an offset from the text of a record as a number from 0 to INT32_MAX. So even in a damaged
  * file, no offset is negative, and adding a record's length to it cannot overflow 64 bits. */
-static off_t parse_offset(const char *text) {
+static off_t records_parse_offset(const char *text) {
     return strtol(text, NULL, 10) & INT32_MAX;
 }
 
@@ -84,7 +84,7 @@ static void fill_block(struct reader *in) {
 /* Make the next record the current one. Each has a type, a length and its text. The length is in
  * groups of 7 bits, the lowest first.
  * @return false: there are no more records */
-static bool read_record(struct reader *in) {
+static bool records_read_next(struct reader *in) {
     enum { MORE = 0x80, GROUP_BITS = 7 }; /* MORE: another group follows */
 
     fill_block(in);
@@ -115,7 +115,7 @@ static bool read_record(struct reader *in) {
     /* A pointer record has the offset at which the file goes on, or 0 if it is unused. */
     off_t target = 0;
     if (in->type == RECORD_POINTER) {
-        target = parse_offset(in->text);
+        target = records_parse_offset(in->text);
     }
     if (target > 0) {
         in->next = target;
@@ -127,9 +127,9 @@ static bool read_record(struct reader *in) {
 
 /* Read the beginning of the next line of the message, and skip the further parts of a long line.
  * The text is "" at the empty line after the headers, and at the end of the message. */
-static void read_header_line(struct reader *in) {
+static void records_read_header_line(struct reader *in) {
     bool is_within_line = in->type == RECORD_PART_OF_LINE;
-    while (read_record(in) && in->type != RECORD_AFTER_MESSAGE) {
+    while (records_read_next(in) && in->type != RECORD_AFTER_MESSAGE) {
         if (in->type != RECORD_LINE && in->type != RECORD_PART_OF_LINE) {
             continue;
         }
@@ -322,12 +322,12 @@ static void read_attribute(char *attribute, struct envelope *out) {
 static void read_envelope(struct reader *in, struct envelope *out) {
     off_t message_offset = 0;
 
-    while (read_record(in) && in->type != RECORD_MESSAGE) {
+    while (records_read_next(in) && in->type != RECORD_MESSAGE) {
         if (in->type == RECORD_SIZES) {
             /* Its first number is the size of the message, and the second its offset. */
             char *second = NULL;
             (void)strtol(in->text, &second, 10);
-            message_offset = parse_offset(second);
+            message_offset = records_parse_offset(second);
         } else if (in->type == RECORD_TIME) {
             out->arrived_at = (time_t)strtoll(in->text, NULL, 10);
         } else if (in->type == RECORD_SENDER) {
@@ -441,18 +441,18 @@ static struct hop read_hop(struct reader *in) {
     struct hop hop = {.kind = HOP_UNKNOWN};
 
     while (in->text[0] != '\0' && after_prefix(in->text, name) == NULL) {
-        read_header_line(in);
+        records_read_header_line(in);
     }
     if (in->text[0] == '\0') {
         return (struct hop){.kind = HOP_NONE};
     }
 
     parse_first_line(in->text + strlen(name), &hop);
-    read_header_line(in);
+    records_read_header_line(in);
     while (in->text[0] == '\t' || in->text[0] == ' ') {
         parse_queue_id(in->text, &hop);
         parse_login(in->text, &hop);
-        read_header_line(in);
+        records_read_header_line(in);
     }
 
     /* smtpd_hide_client_session gives a client's mail the same first line. */
@@ -482,7 +482,7 @@ static bool is_from_filter_port(const struct envelope *envelope, const struct ow
 static struct hop read_top_hop(struct reader *in, const struct own_hops *own,
                                const struct envelope *envelope) {
     struct stat file;
-    read_header_line(in);
+    records_read_header_line(in);
 
     /* In the maildrop queue, pickup(8) has not yet written the file's owner into a header. */
     if (fstat(in->fd, &file) == 0 && file.st_uid != own->mail_owner) {

@@ -316,7 +316,7 @@ struct job *job_begin(int client, const struct request *request) {
 
 /* The job has ended on its detour. Postfix does not come back to the host that the job was turned
  * away from, so the watcher retries the message. */
-static void retry_after_detour(const struct job *job) {
+static void job_retry_after_detour(const struct job *job) {
     backlog_expect_more_deferrals();
 
     if (!job_was_sent_to_equal_host(job)) {
@@ -351,7 +351,7 @@ void job_end(struct job *job) {
         resume_forget(job);
     }
     if (job->is_on_detour) {
-        retry_after_detour(job);
+        job_retry_after_detour(job);
     }
 
     receipt_close(&job->receipt);
@@ -560,8 +560,8 @@ static bool verb_needs_answer(enum verb verb) {
 }
 
 /* Handle a request that needs no answer. @return true: the connection has taken `copy` */
-static bool handle_notification(struct job *job, struct connection *connection,
-                                const struct request *request, int copy) {
+static bool job_handle_notification(struct job *job, struct connection *connection,
+                                    const struct request *request, int copy) {
     const bool is_busy = connection->use == USE_BUSY;
 
     switch (request->verb) {
@@ -610,7 +610,7 @@ void job_handle_request(struct job *job, const struct request *request, int copy
     if (verb_needs_answer(request->verb)) {
         begin_waiting_for_verdict(job, request);
     } else if (connection != NULL) {
-        is_copy_taken = handle_notification(job, connection, request, copy);
+        is_copy_taken = job_handle_notification(job, connection, request, copy);
     }
 
     if (!is_copy_taken && copy >= 0) {

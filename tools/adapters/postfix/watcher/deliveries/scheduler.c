@@ -48,7 +48,7 @@ enum {
 /* ---- slots ---- */
 
 /* Take a slot that is free now, unless that would overtake a job in segment.queue. */
-static void try_acquire_without_waiting(struct job *job, const struct candidate *candidate) {
+static void candidates_try_acquire_slot(struct job *job, const struct candidate *candidate) {
     const struct slotshare_connection names = route_connection_names(&candidate->route);
     slotshare_slot slot;
 
@@ -65,8 +65,8 @@ static void try_acquire_without_waiting(struct job *job, const struct candidate 
 }
 
 /* Let the job wait for a rate limit. exhausted: that limit; NULL: wait for a slot instead */
-static void queue_job_for_limit(struct job *job, struct candidate *candidate,
-                                const struct bound *exhausted) {
+static void candidates_wait_for_limit(struct job *job, struct candidate *candidate,
+                                      const struct bound *exhausted) {
     const struct slotshare_connection names = route_connection_names(&candidate->route);
 
     job_enter_state(job, JOB_WAITING);
@@ -125,7 +125,7 @@ static struct job *find_job_for_slot(const struct candidate *granted) {
 }
 
 /* Hand the slots that segment.queue has acquired since the last pass to their jobs. */
-static void fetch_granted_slots(void) {
+static void candidates_fetch_granted_slots(void) {
     struct slotshare_ready ready;
     while (slotshare_queue_next(segment.queue, &ready) == SLOTSHARE_OK) {
         struct candidate *candidate = ready.cookie;
@@ -142,7 +142,7 @@ static void fetch_granted_slots(void) {
 
 /* Add the route to this host, unless an earlier candidate has the same limits. In either case, cut
  * job->recipients to the most that the route's limits ever admit. */
-static void add_candidate(struct job *job, const char *domain, const char *host) {
+static void candidates_add(struct job *job, const char *domain, const char *host) {
     struct candidate *candidate = &job->candidate[job->candidates];
     struct route *route = &candidate->route;
 
@@ -172,16 +172,16 @@ static void choose_candidates(struct job *job) {
         if (!recent_facts_contain(RECENT_DEAD, host->name) &&
             (best == NULL || host->preference == best->preference)) {
             best = host;
-            add_candidate(job, job->domain, host->name);
+            candidates_add(job, job->domain, host->name);
         }
     }
 
     if (best == NULL) {
-        add_candidate(job, job->domain, job->host[0].name);
+        candidates_add(job, job->domain, job->host[0].name);
     }
 }
 
-static void refresh_candidate_limits(struct job *job) {
+static void candidates_refresh_limits(struct job *job) {
     for (unsigned i = 0; i < job->candidates; i++) {
         struct candidate *candidate = &job->candidate[i];
         struct route *route = &candidate->route;
@@ -265,13 +265,13 @@ static bool take_free_slot(struct job *job, const struct candidate *candidate,
         return false;
     }
 
-    try_acquire_without_waiting(job, candidate);
+    candidates_try_acquire_slot(job, candidate);
     return job->has_slot;
 }
 
 /* Answer "turn", unless the job waits. The answer is always to go on: a job without a slot is
  * refused in connect(). */
-static void try_to_admit_turn(struct job *job) {
+static void turn_try_to_admit(struct job *job) {
     /* For each candidate, the rate limit that refuses it. */
     const struct bound *exhausted[CANDIDATES_MAX] = {NULL};
 
@@ -283,7 +283,7 @@ static void try_to_admit_turn(struct job *job) {
         }
     }
 
-    refresh_candidate_limits(job);
+    candidates_refresh_limits(job);
 
     /* Prefer a candidate that needs no new slot, and then one that has a free slot. */
     bool may_go = job->has_slot || segment_is_absent();
@@ -298,7 +298,7 @@ static void try_to_admit_turn(struct job *job) {
     bool is_waiting = false;
     for (unsigned i = 0; !may_go && i < job->candidates; i++) {
         if (waiting_is_allowed(job, &job->candidate[i].route)) {
-            queue_job_for_limit(job, &job->candidate[i], exhausted[i]);
+            candidates_wait_for_limit(job, &job->candidate[i], exhausted[i]);
             is_waiting = true;
         }
     }
@@ -313,7 +313,7 @@ static void try_to_admit_turn(struct job *job) {
 }
 
 /* Jobs of a connection's own domain get it before those that only share its host. */
-static void promise_idle_connection_of_same_domain(struct job *job) {
+static void turn_promise_connection_of_same_domain(struct job *job) {
     /* The verdict ends the request, and with it this loop. */
     for (unsigned i = 0; job->request.verb == VERB_TURN && i < job->candidates; i++) {
         if (job->candidate[i].is_queued &&
@@ -326,7 +326,7 @@ static void promise_idle_connection_of_same_domain(struct job *job) {
 /* The DNS lookups after a turn can take as long as their timeout, so take back what the job
  * holds meanwhile. It waits again in connect(). The other jobs for its domain get their turn
  * now, and wait there too. */
-static void reclaim_slot_of_stalled_job(struct job *job) {
+static void turn_reclaim_from_stalled_job(struct job *job) {
     if (job->state != JOB_HAS_TURN || now - job->turn_at < SLOT_FRESH_MS) {
         return;
     }
@@ -463,7 +463,7 @@ static void prepare_connect(struct job *job) {
 
     job_enter_state(job, JOB_TRYING);
     job->connects++;
-    add_candidate(job, request->domain, chosen->name);
+    candidates_add(job, request->domain, chosen->name);
 
     for (unsigned i = 0; i < job->host_count; i++) {
         const struct mx_host *host = &job->host[i];
@@ -534,7 +534,7 @@ static bool connect_if_slot_is_free(struct job *job, struct candidate *candidate
         if (job->has_slot && job->slot_route.limits.key == route->limits.key) {
             job_release_slot(job);
         }
-        try_acquire_without_waiting(job, candidate);
+        candidates_try_acquire_slot(job, candidate);
     }
     if (!can_use_slot(job, route)) {
         return false;
@@ -571,7 +571,7 @@ static void wait_or_refuse(struct job *job, struct candidate *candidate,
 
     job_release_slot(job);
     if (waiting_is_allowed(job, route)) {
-        queue_job_for_limit(job, candidate, exhausted);
+        candidates_wait_for_limit(job, candidate, exhausted);
         return;
     }
 
@@ -605,7 +605,7 @@ static void unpark(struct job *job) {
 }
 
 /* Answer "connect", unless the job waits. */
-static void try_to_admit_connect(struct job *job) {
+static void connect_try_to_admit(struct job *job) {
     struct candidate *candidate = &job->candidate[0]; /* prepare_connect() fills it in */
     const struct route *route = &candidate->route;
 
@@ -625,7 +625,7 @@ static void try_to_admit_connect(struct job *job) {
         return;
     }
 
-    refresh_candidate_limits(job);
+    candidates_refresh_limits(job);
     const bool is_behind_backlog = job->standing == STANDING_BEHIND && route->limits.count > 0;
     if (refuse_if_no_slot_would_help(job, route)) {
         return;
@@ -670,7 +670,7 @@ static void warn_of_mail_about_to_expire(void) {
 bool scheduler_run(void) {
     struct job *job;
 
-    fetch_granted_slots();
+    candidates_fetch_granted_slots();
     rates_begin_scheduler_pass();
 
     /* Jobs that hold a connection go first, because they keep a slot from being used. */
@@ -682,20 +682,20 @@ bool scheduler_run(void) {
         } else if (job->request.verb == VERB_REUSE) {
             idle_try_to_grant_reuse(job);
         }
-        reclaim_slot_of_stalled_job(job);
+        turn_reclaim_from_stalled_job(job);
     }
 
     idle_close_for_other_waiters();
     TAILQ_FOREACH(job, &jobs, link) {
-        promise_idle_connection_of_same_domain(job);
+        turn_promise_connection_of_same_domain(job);
     }
 
     bool has_open_requests = false;
     TAILQ_FOREACH(job, &jobs, link) {
         if (job->request.verb == VERB_TURN) {
-            try_to_admit_turn(job);
+            turn_try_to_admit(job);
         } else if (job->request.verb == VERB_CONNECT) {
-            try_to_admit_connect(job);
+            connect_try_to_admit(job);
         }
         if (!has_open_requests && job->request.verb != VERB_NONE) {
             has_open_requests = true;

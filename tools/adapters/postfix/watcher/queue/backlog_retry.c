@@ -118,7 +118,7 @@ static bool retries_contain(const struct deferred *message) {
 
 /* Ask Postfix to retry a message, and free its record. The caller has checked that `retries`
  * has room. */
-static void start_retry(struct deferred *message, const struct route *route) {
+static void retries_start(struct deferred *message, const struct route *route) {
     struct retry *retry = &retries[retry_count];
     retry_count++;
 
@@ -157,7 +157,7 @@ void backlog_on_retry_end(const char *queue_id, const char *service, const char 
 
 /* Forget the retries that have not reached smtp(8) in time. The last entry fills each gap, so
  * this goes backwards. */
-static void forget_lost_retries(void) {
+static void retries_forget_lost(void) {
     size_t i = retry_count;
     while (i > 0) {
         i--;
@@ -175,7 +175,7 @@ struct ahead {
     int unreserved; /* the weight of those whose delivery has not begun */
 };
 
-static struct ahead count_retries_in_line(uint64_t line_key, const struct bound *bound) {
+static struct ahead retries_count_in_line(uint64_t line_key, const struct bound *bound) {
     struct ahead ahead = {0};
     for (const struct retry *retry = retries; retry < retries + retry_count; retry++) {
         for (unsigned i = 0; i < retry->line_count; i++) {
@@ -194,7 +194,7 @@ static struct ahead count_retries_in_line(uint64_t line_key, const struct bound 
     return ahead;
 }
 
-static unsigned count_retries_of_service(const char *service) {
+static unsigned retries_count_of_service(const char *service) {
     const uint64_t hash = limits_hash_name(service);
     unsigned count = 0;
     for (size_t i = 0; i < retry_count; i++) {
@@ -206,8 +206,8 @@ static unsigned count_retries_of_service(const char *service) {
 }
 
 /* Retries may wait even if their service is crowded, so they get at most half of its processes. */
-static bool service_has_room(const char *service) {
-    const unsigned count = count_retries_of_service(service);
+static bool retries_service_has_room(const char *service) {
+    const unsigned count = retries_count_of_service(service);
     return count == 0 || count < settings_find_service(service)->processes / ALL_RETRIES_DIVISOR;
 }
 
@@ -219,7 +219,7 @@ static bool limits_slots(const struct bound *bound) {
 }
 
 /* How long before a rate limit admits it may a retry begin? */
-static int64_t retry_lead_ms(const struct bound *bound) {
+static int64_t obstacle_retry_lead_ms(const struct bound *bound) {
     enum { SHORT_LEAD_MS = 500 };
     const int64_t lead_ms = settings->wait_ms / 2;
 
@@ -232,20 +232,20 @@ static int64_t retry_lead_ms(const struct bound *bound) {
 }
 
 /* Could this limit only admit a retry in time if this node got a larger share? */
-static bool retry_needs_larger_share(const struct bound *bound) {
-    if (bound->admits || bound_is_futile_to_wait_for(bound, retry_lead_ms(bound))) {
+static bool obstacle_is_small_share(const struct bound *bound) {
+    if (bound->admits || bound_is_futile_to_wait_for(bound, obstacle_retry_lead_ms(bound))) {
         return false;
     }
     if (limits_slots(bound)) {
         return bound->share == 0;
     }
-    return bound->retry_ms > retry_lead_ms(bound);
+    return bound->retry_ms > obstacle_retry_lead_ms(bound);
 }
 
 /* Show the demand to the bridge without a retry. The share may never come, and each retry would
  * also ask the message's other receivers again. */
-static void request_larger_share(const struct route *route, const struct bound *bound,
-                                 unsigned recipients) {
+static void obstacle_request_larger_share(const struct route *route, const struct bound *bound,
+                                          unsigned recipients) {
     if (bound->reserved == 0 && !bound_is_claimed(bound, recipients)) {
         route_provoke_refusal(route, recipients);
     }
@@ -264,8 +264,8 @@ static bool fits_behind(struct ahead ahead, const struct bound *bound, unsigned 
 static bool limit_admits_retry(const struct bound *bound, unsigned recipients, struct ahead ahead) {
     enum { RETRIES_PER_SLOT = 3, PACED_MS = 5000 };
 
-    if (bound_is_futile_to_wait_for(bound, retry_lead_ms(bound)) ||
-        retry_needs_larger_share(bound)) {
+    if (bound_is_futile_to_wait_for(bound, obstacle_retry_lead_ms(bound)) ||
+        obstacle_is_small_share(bound)) {
         return false;
     }
     const bool may_wait = settings->wait_ms != 0;
@@ -277,7 +277,7 @@ static bool limit_admits_retry(const struct bound *bound, unsigned recipients, s
         return ahead.count < RETRIES_PER_SLOT * MAX(bound->share, 1);
     }
     if (bound_is_pace(bound)) {
-        const int64_t span_ms = MIN(retry_lead_ms(bound), PACED_MS);
+        const int64_t span_ms = MIN(obstacle_retry_lead_ms(bound), PACED_MS);
         return ahead.count == 0 || ahead.count < bound->limit * span_ms / bound->window_ms;
     }
     return ahead.count == 0 || (bound->admits && fits_behind(ahead, bound, recipients));
@@ -304,7 +304,7 @@ static bool retry_fits_process_budget(const struct route *route, const struct bo
     if (bound_is_by_sender(bound) || ahead.count == 0) {
         return true;
     }
-    if (count_retries_of_service(route->service) < processes / ANY_LINE_DIVISOR) {
+    if (retries_count_of_service(route->service) < processes / ANY_LINE_DIVISOR) {
         return true;
     }
     return ahead.count < bound->share && (unsigned)ahead.count < processes / SMALL_LINE_DIVISOR;
@@ -401,7 +401,7 @@ static struct obstacle obstacle_at_limit(const struct place *place, const struct
      * back and forth between two busy lines for ever. */
     const bool has_turn = limits_slots(bound) && line_key == place->destination->kept_turn_in;
     const struct ahead ahead =
-        has_turn ? (struct ahead){0} : count_retries_in_line(line_key, bound);
+        has_turn ? (struct ahead){0} : retries_count_in_line(line_key, bound);
 
     const bool has_capacity =
         limit_admits_retry(bound, recipients, ahead) && pause_admits_retry(route, bound, ahead);
@@ -419,7 +419,7 @@ static struct obstacle obstacle_at_limit(const struct place *place, const struct
 
 /* Find what keeps a message from its retry. Among several limits, prefer the one in whose line the
  * message stands. */
-static struct obstacle find_obstacle(const struct place *place, const struct route *route) {
+static struct obstacle obstacle_find(const struct place *place, const struct route *route) {
     struct obstacle found = {.line = find_line_without_limit(place->message, route)};
     if (found.line != NO_LINE) {
         return found;
@@ -455,7 +455,7 @@ static void refresh_place_and_route(const struct place *place, struct route *rou
      * may wait, so there the retry stands in line with new mail. */
     for (unsigned i = 0; i < route->limits.count; i++) {
         struct bound *bound = &route->limits.bound[i];
-        if (bound->window_ms > retry_lead_ms(bound)) {
+        if (bound->window_ms > obstacle_retry_lead_ms(bound)) {
             booking_add_to_view(bound, message->recipients);
         }
     }
@@ -463,8 +463,8 @@ static void refresh_place_and_route(const struct place *place, struct route *rou
 
 /* Is the rest of this rate limit needed for retries whose deliveries have begun? Retries that
  * Postfix ignores are no reason to wait: that mail is stuck. */
-static bool is_kept_for_retries(const struct bound *bound, unsigned recipients,
-                                struct ahead ahead) {
+static bool obstacle_is_kept_for_retries(const struct bound *bound, unsigned recipients,
+                                         struct ahead ahead) {
     return ahead.weight > ahead.unreserved && !limits_slots(bound) &&
            !fits_behind(ahead, bound, recipients);
 }
@@ -522,7 +522,7 @@ static enum visit keep_waiting(struct line *line, const struct route *route, uns
     }
 
     line->limit = bound->id;
-    if (!bound->admits || is_kept_for_retries(bound, recipients, obstacle.ahead)) {
+    if (!bound->admits || obstacle_is_kept_for_retries(bound, recipients, obstacle.ahead)) {
         record_hold(line, bound, recipients);
     }
     if (obstacle.ahead.count > 0) {
@@ -533,8 +533,8 @@ static enum visit keep_waiting(struct line *line, const struct route *route, uns
 
     /* The bridge knows only the size of the last refused message, so do not replace the request of
      * a smaller one at once. */
-    if (retry_needs_larger_share(bound) && now - line->passer_asked_at > SEARCH_EVERY_MS / 2) {
-        request_larger_share(route, bound, recipients);
+    if (obstacle_is_small_share(bound) && now - line->passer_asked_at > SEARCH_EVERY_MS / 2) {
+        obstacle_request_larger_share(route, bound, recipients);
     }
 
     update_fit_time(line, bound, recipients);
@@ -559,7 +559,7 @@ static const struct place *choose_newest(const struct place *oldest, struct rout
     refresh_place_and_route(newest, route);
 
     if (newest->destination == oldest->destination &&
-        find_obstacle(newest, route).line != NO_LINE) {
+        obstacle_find(newest, route).line != NO_LINE) {
         refresh_place_and_route(oldest, route);
         return oldest;
     }
@@ -590,7 +590,7 @@ static const struct place *choose_message(const struct place *oldest, struct rou
 static void retry_chosen_message(const struct place *chosen, const struct place *oldest,
                                  const struct route *route) {
     oldest->destination->was_passed = chosen != oldest;
-    start_retry(chosen->message, route);
+    retries_start(chosen->message, route);
 }
 
 /* The line's turn has led to a retry, so the destination needs to keep no turn in another line. */
@@ -612,7 +612,7 @@ static enum visit visit_line(struct line *line, unsigned *snapshots) {
     }
 
     while (*snapshots < SNAPSHOTS_MAX) {
-        const struct place *oldest = line_next_place(line, service_has_room);
+        const struct place *oldest = line_next_place(line, retries_service_has_room);
         if (oldest == NULL) {
             return VISIT_BUSY;
         }
@@ -624,7 +624,7 @@ static enum visit visit_line(struct line *line, unsigned *snapshots) {
             continue;
         }
 
-        const struct obstacle obstacle = find_obstacle(chosen, &route);
+        const struct obstacle obstacle = obstacle_find(chosen, &route);
         if (obstacle.line == line->keyed.key) {
             return keep_waiting(line, &route, chosen->message->recipients, obstacle);
         }
@@ -678,7 +678,7 @@ static bool can_start_retry(const struct deferred *message, const struct destina
     if (message->is_settling || retries_count() == RETRIES_MAX || !flush_has_room()) {
         return false;
     }
-    return !retries_contain(message) && service_has_room(destination->service);
+    return !retries_contain(message) && retries_service_has_room(destination->service);
 }
 
 /* This message cannot pass the larger one, so let the search look only at smaller ones. */
@@ -701,14 +701,14 @@ static void pass_larger_message(struct deferred *message) {
 
     struct route route;
     refresh_place_and_route(place, &route);
-    const struct obstacle obstacle = find_obstacle(place, &route);
+    const struct obstacle obstacle = obstacle_find(place, &route);
 
     const bool may_pass = !backlog_saves_capacity_of(&route);
 
     /* No limit refuses the message, but the capacity may be saved for a larger one. */
     if (obstacle.line == NO_LINE) {
         if (may_pass) {
-            start_retry(message, &route);
+            retries_start(message, &route);
         } else {
             look_only_at_smaller_than(message, line);
         }
@@ -723,8 +723,8 @@ static void pass_larger_message(struct deferred *message) {
 
     /* The line's own limit refuses this message too. */
     look_only_at_smaller_than(message, line);
-    if (may_pass && retry_needs_larger_share(obstacle.bound)) {
-        request_larger_share(&route, obstacle.bound, message->recipients);
+    if (may_pass && obstacle_is_small_share(obstacle.bound)) {
+        obstacle_request_larger_share(&route, obstacle.bound, message->recipients);
         line->passer_asked_at = now;
     }
 }
@@ -745,7 +745,7 @@ bool backlog_tick(void) {
 
     if (now >= due_at) {
         flush_tick();
-        forget_lost_retries();
+        retries_forget_lost();
         backlog_settle();
         retry_mail_that_limits_admit();
         search_for_smaller_messages();

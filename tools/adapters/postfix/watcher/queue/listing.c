@@ -7,11 +7,11 @@
  * filling Postfix's active queue. But a listing slows Postfix down, so each pause grows with
  * the time that the last listing took.
  *
- *   a listing is due                  after a pause of
- *   the limits have changed           none, if there is a backlog
- *   the backlog needs one             pause_for_backlog_ms(), and pause_per_work() times the last
- * one the active queue may fill         ms_until_active_queue_can_fill(), and pause_per_work()
- * times it the census needs one              census_max_listing_interval_ms()
+ *   a listing is due because    after a pause of
+ *   the limits have changed     none, if there is a backlog
+ *   the backlog needs one       pause_for_backlog_ms(), at least what pause_per_work() demands
+ *   the active queue may fill   ms_until_active_queue_can_fill(), with the same minimum
+ *   the census needs one        census_max_listing_interval_ms()
  *
  * While the queue stays empty, a listing that is due is left out for up to EMPTY_MS. */
 #include "tools/adapters/postfix/watcher/queue/listing.h"
