@@ -128,10 +128,37 @@ static unsigned count_recipients(const struct settings *settings, const char *do
     return (unsigned)count;
 }
 
+/* A forced delivery skips hold_domains, so it has seen no address. */
+static bool is_forced_delivery(const char *domain) {
+    return recipient_count_get(&seen_addresses, /* message = */ NULL, domain) == 0;
+}
+
+/* Must mail wait for each of the hosts in a list? An empty list is checked as the host "", which
+ * has the limits that apply to any host. An overlong name is not checked: as the first, it makes
+ * the result false, and later it is passed over.
+ * @param host  the buffer of HOST_BYTES to which connection->host points */
+static bool all_hosts_are_full(const struct settings *settings,
+                               const struct slotshare_connection *connection, char *host,
+                               const char *hosts) {
+    static const char blanks[] = " ,\t\r\n";
+    bool is_full = false;
+
+    do {
+        hosts += strspn(hosts, blanks);
+        const size_t length = strcspn(hosts, blanks);
+        if (length < HOST_BYTES) {
+            (void)snprintf(host, HOST_BYTES, "%.*s", (int)length, hosts);
+            const int result = slot_check_available(settings, connection, /* recipients = */ 1);
+            is_full = mail_must_wait(settings, result);
+        }
+        hosts += length;
+    } while (is_full && hosts[strspn(hosts, blanks)] != '\0');
+    return is_full;
+}
+
 /* hold_domains: {BINDING}{DOMAIN}{HOSTS}{SETTINGS} -> "*": hold; "": do not.
  * HOSTS: in any order, separated by spaces, commas or newlines; none: any host. */
 int slotshare_hold(unsigned char **yield, int argc, unsigned char *argv[]) {
-    static const char blanks[] = " ,\t\r\n";
     enum { ARG_BINDING, ARG_DOMAIN, ARG_HOSTS, ARG_SETTINGS };
     struct settings settings;
     const char *hosts = argument_or_empty(argc, argv, ARG_HOSTS);
@@ -144,38 +171,32 @@ int slotshare_hold(unsigned char **yield, int argc, unsigned char *argv[]) {
     settings_read(&settings, argument_or_empty(argc, argv, ARG_SETTINGS));
     recipient_count_add(&seen_addresses, /* message = */ NULL, connection.domain, getpid());
 
-    /* Hold the mail only if none of the hosts has a slot. An empty list gets one round with the
-     * host "", which checks the limits that apply to any host. An overlong name is not checked: as
-     * the first, it ends the loop without a hold, and later it is passed over. */
-    bool hold = false;
-    do {
-        hosts += strspn(hosts, blanks);
-        const size_t length = strcspn(hosts, blanks);
-        if (length < sizeof host) {
-            (void)snprintf(host, sizeof host, "%.*s", (int)length, hosts);
-            const int result = slot_check_available(&settings, &connection, /* recipients = */ 1);
-            hold = mail_must_wait(&settings, result);
-        }
-        hosts += length;
-    } while (hold && hosts[strspn(hosts, blanks)] != '\0');
+    const bool hold = all_hosts_are_full(&settings, &connection, host, hosts);
     return set_expansion_result(yield, hold ? "*" : "");
 }
 
-/* "LOCAL_PART@DOMAIN" of the latest connection. reserve() and on_tcp_connect() set it. It is kept
- * for a refusal at the greeting, because that event does not pass the local part. */
+/* "LOCAL_PART@DOMAIN" of the latest connection. It is kept for a refusal at the greeting, because
+ * that event does not pass the local part. */
 static char latest_recipient[TEXT_BYTES];
 static const char no_slot[] = "slotshare: no slot is free";
 
+/* @return latest_recipient */
+static const char *remember_recipient(const char *local_part, const char *domain) {
+    (void)snprintf(latest_recipient, sizeof latest_recipient, "%s@%s", local_part, domain);
+    return latest_recipient;
+}
+
 /* @return "": this process has a slot; otherwise why not */
-static const char *acquire_or_refuse(const struct settings *settings,
-                                     const struct slotshare_connection *connection,
-                                     const char *ends, const char *local_part) {
+static const char *acquire_for_recipient(const struct settings *settings,
+                                         const struct slotshare_connection *connection,
+                                         const char *ends, const char *local_part,
+                                         const char *recipient) {
     const struct slotshare_connection to = names_for_limits(settings, connection);
     const unsigned recipients = count_recipients(settings, to.domain, local_part);
 
     const int result = slot_acquire(settings, &to, recipients, ends);
     if (mail_must_wait(settings, result)) {
-        refused_hosts_add(connection->host, latest_recipient);
+        refused_hosts_add(connection->host, recipient);
         return no_slot;
     }
     return "";
@@ -187,13 +208,13 @@ static const char *acquire_or_refuse(const struct settings *settings,
  * @return "": no slot was refused; otherwise the text of the refusal */
 static const char *reserve(const struct settings *settings,
                            const struct slotshare_connection *connection, const char *local_part) {
-    (void)snprintf(latest_recipient, sizeof latest_recipient, "%s@%s", local_part,
-                   connection->domain);
-    if (must_wait_for_earlier_refusal(connection->host, latest_recipient, /* is_equal = */ false)) {
+    const char *recipient = remember_recipient(local_part, connection->domain);
+    if (must_wait_for_earlier_refusal(connection->host, recipient, /* is_equal = */ false)) {
         return "";
     }
 
-    const char *refusal = acquire_or_refuse(settings, connection, /* ends = */ "", local_part);
+    const char *refusal =
+        acquire_for_recipient(settings, connection, /* ends = */ "", local_part, recipient);
     slot_note_no_connection(settings, connection); /* Exim may not open one after all */
     return refusal;
 }
@@ -202,22 +223,19 @@ static const char *reserve(const struct settings *settings,
 static const char *on_tcp_connect(const struct settings *settings,
                                   const struct slotshare_connection *connection, const char *ends,
                                   const char *local_part) {
-    (void)snprintf(latest_recipient, sizeof latest_recipient, "%s@%s", local_part,
-                   connection->domain);
-    /* A forced delivery skips hold_domains. */
-    const bool is_forced =
-        recipient_count_get(&seen_addresses, /* message = */ NULL, connection->domain) == 0;
+    const char *recipient = remember_recipient(local_part, connection->domain);
+    const bool is_forced = is_forced_delivery(connection->domain);
     refused_hosts_on_connect(connection->host, ends);
 
     if (settings->deferred && !is_forced) {
         refused_hosts_pass_over();
         return "slotshare: retry time not reached for this host";
     }
-    if (must_wait_for_earlier_refusal(connection->host, latest_recipient, settings->equal != 0)) {
+    if (must_wait_for_earlier_refusal(connection->host, recipient, settings->equal != 0)) {
         refused_hosts_add(connection->host, /* recipient = */ NULL);
         return "slotshare: mail waits for a slot of another host";
     }
-    return acquire_or_refuse(settings, connection, ends, local_part);
+    return acquire_for_recipient(settings, connection, ends, local_part, recipient);
 }
 
 enum { REPLY_EVENT, REPLY_DIGITS, REPLY_COLUMNS };
@@ -233,6 +251,18 @@ static const char *const replies[][REPLY_COLUMNS] = {{"msg:host:defer", "45"},
                                                      {"msg:rcpt:host:defer", "45"},
                                                      {"msg:defer", "45"},
                                                      {"msg:fail:delivery", "5"}};
+
+/* If the event is one of `replies`, note that the attempt has failed, and report the reply. */
+static void report_reply_of_event(const struct settings *settings,
+                                  const struct slotshare_connection *to, const char *event,
+                                  const char *data) {
+    for (size_t i = 0; i < ARRAY_SIZE(replies); i++) {
+        if (strcmp(event, replies[i][REPLY_EVENT]) == 0) {
+            slot_note_no_connection(settings, to);
+            slot_report_smtp_reply(settings, to, data, replies[i][REPLY_DIGITS]);
+        }
+    }
+}
 
 /* event_action: {EVENT}{BINDING}{DOMAIN}{HOST}{ENDS}{SETTINGS}{DATA} -> "": continue; otherwise do
  * not connect. ENDS: "LOCAL PORT REMOTE PORT". tcp:connect needs only the last two, and as DATA the
@@ -281,12 +311,7 @@ int slotshare_event(unsigned char **yield, int argc, unsigned char *argv[]) {
         slots_release_closed(&settings, &to, /* closed = */ NULL);
     }
 
-    for (size_t i = 0; i < ARRAY_SIZE(replies); i++) {
-        if (strcmp(event, replies[i][REPLY_EVENT]) == 0) {
-            slot_note_no_connection(&settings, &to);
-            slot_report_smtp_reply(&settings, &to, data, replies[i][REPLY_DIGITS]);
-        }
-    }
+    report_reply_of_event(&settings, &to, event, data);
     return set_expansion_result(yield, "");
 }
 

@@ -280,26 +280,49 @@ const char *awaited_host(void) {
     return child.awaited;
 }
 
+/* Exim also asks for the retry key after a failed attempt, and then names the same address. */
+static bool was_just_tried(const struct address *address, const char *ip) {
+    return ip[0] != '\0' && is_same_address(address, &child.tried);
+}
+
+/* Exim may skip this address without a further call, so let the domain wait already. */
+static void raise_doubt(const struct address *address, const char *domain) {
+    child.doubtful = *address;
+    if (domain[0] != '\0') {
+        record_once(WAITING_DOMAINS, domain);
+    }
+}
+
+static bool was_passed_over(const char *host, const char *ip) {
+    return is_listed(UNASKED_HOSTS, host) && (ip[0] == '\0' || is_listed(PASSED_IPS, ip));
+}
+
+/* @return whether the address was refused or passed over, so that its retry record needs the key
+ *         that other mail does not look up */
 bool refused_hosts_on_retry_check(const char *host, const char *ip, const char *domain) {
     const struct address address = make_address(host, ip);
-    const bool refused = has_lost_rows() || is_listed(REFUSED_HOSTS, host);
-    settle_doubt(&address);
+    const bool was_refused = has_lost_rows() || is_listed(REFUSED_HOSTS, host);
 
-    /* Exim may skip this address without a further call, so let the domain wait already. It also
-     * asks again after a failed attempt, but the address just tried is not in doubt. */
-    if (refused && is_transport_process() &&
-        (ip[0] == '\0' || !is_same_address(&address, &child.tried))) {
-        child.doubtful = address;
-        if (domain[0] != '\0') {
-            record_once(WAITING_DOMAINS, domain);
-        }
+    settle_doubt(&address);
+    if (was_refused && is_transport_process() && !was_just_tried(&address, ip)) {
+        raise_doubt(&address, domain);
     }
 
-    if (refused) {
+    return was_refused || was_passed_over(host, ip);
+}
+
+/* Does this child await a host? If the parent knows nothing of this child, it also counts that the
+ * recipient was refused another host. */
+static bool awaits_earlier_host(const char *host, const char *recipient) {
+    const struct refusal *of_recipient = NULL;
+    if (next_child == CHILD_UNKNOWN) {
+        of_recipient = refused_hosts_find_awaited(shared, list_keys[REFUSED_HOSTS], recipient);
+    }
+
+    if (child.awaited[0] != '\0') {
         return true;
     }
-    /* Otherwise: was this address passed over? */
-    return is_listed(UNASKED_HOSTS, host) && (ip[0] == '\0' || is_listed(PASSED_IPS, ip));
+    return of_recipient != NULL && strcasecmp(of_recipient->host, host) != 0;
 }
 
 bool must_wait_for_earlier_refusal(const char *host, const char *recipient, bool is_equal) {
@@ -307,21 +330,11 @@ bool must_wait_for_earlier_refusal(const char *host, const char *recipient, bool
         return false;
     }
 
-    /* There are three reasons to wait. CHILD_HELD has no exception. The others are that this child
-     * awaits a host, and, if the parent knows nothing of this child, that the recipient was refused
-     * another host. */
-    const struct refusal *of_recipient = NULL;
-    if (next_child == CHILD_UNKNOWN) {
-        of_recipient = refused_hosts_find_awaited(shared, list_keys[REFUSED_HOSTS], recipient);
-    }
-    const bool awaits_earlier_host =
-        child.awaited[0] != '\0' ||
-        (of_recipient != NULL && strcasecmp(of_recipient->host, host) != 0);
-
+    const bool awaits_host = awaits_earlier_host(host, recipient);
     if (next_child == CHILD_HELD) {
         return true;
     }
-    if (!awaits_earlier_host) {
+    if (!awaits_host) {
         return false;
     }
 

@@ -34,38 +34,112 @@
 
 enum { SLOTS_MAX = 16 }; /* a process that receives mail may call out to verify addresses */
 
-/* As held.keep in `slots`: the entry is free. The array begins zeroed, and this relies on a kept
- * descriptor never being 0. An entry in use whose slot has no descriptor has a negative value. */
-enum { ENTRY_FREE = 0 };
-
-/* dlfunc has no place for data, so this is global. */
+/* dlfunc has no place for data, so the state of this file is global. */
 static struct slot {
-    struct held_slot held;   /* the entry is free if held.keep is ENTRY_FREE */
+    struct held_slot held;   /* held.keep is ENTRY_FREE, or a descriptor, or negative for none */
     char remote[TEXT_BYTES]; /* "ADDRESS PORT" of the receiver */
 } slots[SLOTS_MAX];
 static int64_t waited_ms;              /* the sum of all waits of this process */
 static char reported_host[HOST_BYTES]; /* whose reply was reported already; empty: none */
 
-/* The message of a child, over its attempts: see tools/adapters/lib/service/booking.h.
+/* The array begins zeroed, and this relies on a kept descriptor never being 0. */
+enum { ENTRY_FREE = 0 };
+
+static bool is_entry_in_use(const struct slot *slot) {
+    return slot->held.keep != ENTRY_FREE;
+}
+
+/* Store the outcome of an acquisition. A failed one has left `held` zeroed, which is ENTRY_FREE. */
+static void fill_entry(struct slot *slot, const struct call *acquisition) {
+    slot->held = acquisition->held;
+}
+
+static void free_entry(struct slot *slot) {
+    slot->held.keep = ENTRY_FREE;
+}
+
+/* ---- the state of a child's attempt ---- */
+
+enum { NO_KEY = 0 }; /* as a message_key: no limits */
+
+/* The message of a child, over its attempts: see tools/adapters/lib/service/booking.h. Only the
+ * functions in these tables write it.
  *
- *     state      fields                       entered by
- *     no slot    no `unconnected`, !is_open   the start; slots_release_closed()
- *     acquired   `unconnected` is the slot    slot_acquire(), which may reuse that slot
- *     greeted    no `unconnected`, is_open    slot_on_smtp_greeting() with a connection
+ *     connection  fields                     entered by
+ *     none        neither of the next two    the start, attempt_drop_slot(), attempt_note_close()
+ *     acquired    `unconnected` is the slot  attempt_enter_acquired()
+ *     greeted     is_open                    attempt_enter_greeted()
  *
- * Only "acquired" can have a due_key. It becomes counted_key when the greeting has counted the
- * message. A message that is counted with its slot gets counted_key at once. counted_key outlasts
- * the slot, so that the same limits do not count the message again. is_pipelining is set by a
- * greeting's event without a connection, unless the state is "greeted", and is never cleared. */
+ *     message     fields                     entered by
+ *     due         due_key                    attempt_plan_count(), just before "acquired"
+ *     not due     no due_key                 attempt_cancel_count(), or the end of "acquired"
+ *     counted     counted_key                attempt_note_counted()
+ *
+ * counted_key outlasts the slot, so that the same limits do not count the message again.
+ * attempt_note_unconnected_greeting() sets is_pipelining, which is never cleared. */
 static struct {
     struct slot *unconnected; /* the slot that has had no connection yet; NULL: none */
     char host[HOST_BYTES];    /* of the last slot */
     bool is_pipelining;       /* Exim pipelines, so the greeting's event precedes the connection */
     bool is_open;             /* a connection has been greeted, and is not closed */
     unsigned recipients;
-    uint64_t due_key; /* message_key of the limits that have yet to count the message; 0: none */
-    uint64_t counted_key; /* message_key of the limits that have counted it; 0: none */
+    uint64_t due_key;     /* message_key of the limits that count the message at the greeting */
+    uint64_t counted_key; /* message_key of the limits that have counted it */
 } attempt;
+
+static bool attempt_is_acquired(void) {
+    return attempt.unconnected != NULL;
+}
+
+static bool attempt_is_count_due(void) {
+    return attempt.due_key != NO_KEY;
+}
+
+static void attempt_note_counted(uint64_t key) {
+    attempt.counted_key = key;
+}
+
+/* A slot was acquired under the limits `key`. They count the message at the greeting, or have
+ * counted it by now. */
+static void attempt_plan_count(uint64_t key, bool counts_later) {
+    attempt.due_key = counts_later ? key : NO_KEY;
+    if (!counts_later && key != NO_KEY) {
+        attempt_note_counted(key);
+    }
+}
+
+static void attempt_cancel_count(void) {
+    attempt.due_key = NO_KEY;
+}
+
+/* A call-out gets neither the state nor the host, because a child would inherit them. */
+static void attempt_enter_acquired(struct slot *slot, const char *host, unsigned recipients) {
+    (void)snprintf(attempt.host, sizeof attempt.host, "%s", is_transport_process() ? host : "");
+    attempt.unconnected = is_transport_process() ? slot : NULL;
+    attempt.recipients = recipients;
+}
+
+static void attempt_drop_slot(void) {
+    attempt.unconnected = NULL;
+    attempt_cancel_count();
+}
+
+static void attempt_enter_greeted(void) {
+    attempt_drop_slot();
+    attempt.is_open = true;
+}
+
+static void attempt_note_close(void) {
+    attempt.is_open = false;
+}
+
+/* A greeting's event has found no new connection. Either it is smtp:ehlo, which follows
+ * smtp:connect in an open session, or it precedes its connection, so Exim pipelines. */
+static void attempt_note_unconnected_greeting(void) {
+    if (!attempt.is_pipelining) {
+        attempt.is_pipelining = is_transport_process() && !attempt.is_open;
+    }
+}
 
 enum { BOXES_MAX = 256 };
 enum { READ_END, WRITE_END }; /* of a box */
@@ -220,10 +294,9 @@ static void release_slot(const struct settings *settings, struct slot *slot) {
     (void)call_segment_and_log_errors(settings, &call, call_release);
     (void)close(call.held.keep);
 
-    slot->held.keep = ENTRY_FREE;
+    free_entry(slot);
     if (slot == attempt.unconnected) {
-        attempt.unconnected = NULL;
-        attempt.due_key = 0;
+        attempt_drop_slot();
     }
 }
 
@@ -267,37 +340,68 @@ static int choose_wait_time_ms(const struct settings *settings, const struct cal
     return (int)wait_ms;
 }
 
-/* Is a limit of the connection closed? This writes a new explanation into `call`. */
-static bool is_closed_now(const struct settings *settings, struct call *call) {
+/* Write a new explanation into `call`, and return whether a limit is closed. */
+static bool explain_and_check_closed(const struct settings *settings, struct call *call) {
     return call_segment_and_log_errors(settings, call, call_explain) == SLOTSHARE_OK &&
            limits_find_closed(&call->limits) != NULL;
 }
 
-/* Wait for a slot in slices of BURST_SLICE_MS, but only while the limit that refuses keeps giving
- * slots to others, and no limit is closed.
- * @param take      its call.wait_ms is the whole wait on entry. It is then overwritten with each
- *                  slice, because `function` reads its wait from there
- * @param function  acquires the slot
- * @return as `function` */
+/* Wait for a slot for one slice, or for `left_ms` if that is shorter. */
+static int acquire_within_slice(const struct settings *settings, struct call *call,
+                                int (*acquire)(struct call *), int64_t left_ms) {
+    call->wait_ms = left_ms < BURST_SLICE_MS ? (int)left_ms : BURST_SLICE_MS;
+    return call_segment_and_log_errors(settings, call, acquire);
+}
+
+/* If the limits would admit the connection, try to get its slot without a wait. This leaves
+ * call->wait_ms as it was. */
+static int acquire_if_free(const struct settings *settings, struct call *call,
+                           int (*acquire)(struct call *)) {
+    const int whole_wait_ms = call->wait_ms;
+    int result = SLOTSHARE_FULL;
+
+    call->wait_ms = 0;
+    if (call->why.would_admit) {
+        result = call_segment_and_log_errors(settings, call, acquire);
+    }
+    call->wait_ms = whole_wait_ms;
+    return result;
+}
+
+/* Begin to watch the counter that refuses. The first check_turnover() then always succeeds. */
+static void watch_turnover(struct attempt_call *take) {
+    const struct slotshare_explanation *why = &take->call.why;
+    memcpy(take->counter, why->counter[why->decisive].counter, sizeof take->counter);
+    take->acquires = UINT64_MAX;
+}
+
+/* Read the watched counter again.
+ * @return false if nobody has got a slot of it since the last check */
+static bool check_turnover(const struct settings *settings, struct attempt_call *take) {
+    const uint64_t before = take->acquires;
+    return call_segment_and_log_errors(settings, &take->call, call_count_acquires) !=
+               SLOTSHARE_OK ||
+           take->acquires != before;
+}
+
+/* Wait for a slot in slices, but only while the limit that refuses keeps giving slots to others,
+ * and no limit is closed. This uses up the wait and the explanation in take->call.
+ * @return as `acquire` */
 static int wait_while_slots_turn_over(const struct settings *settings, struct attempt_call *take,
-                                      int (*function)(struct call *)) {
+                                      int (*acquire)(struct call *)) {
     struct call *call = &take->call;
     const int64_t end = clock_ms() + call->wait_ms;
     int result = SLOTSHARE_FULL;
 
-    memcpy(take->counter, call->why.counter[call->why.decisive].counter, sizeof take->counter);
-    take->acquires = UINT64_MAX; /* differs from any count, so the first slice always runs */
-    for (int64_t left = call->wait_ms; result == SLOTSHARE_FULL && left > 0;
-         left = end - clock_ms()) {
-        const uint64_t before = take->acquires;
-        if (call_segment_and_log_errors(settings, call, call_count_acquires) == SLOTSHARE_OK &&
-            take->acquires == before) {
-            break; /* nobody has got a slot during the last slice */
+    watch_turnover(take);
+    for (int64_t left_ms = call->wait_ms; result == SLOTSHARE_FULL && left_ms > 0;
+         left_ms = end - clock_ms()) {
+        if (!check_turnover(settings, take)) {
+            break;
         }
 
-        call->wait_ms = left < BURST_SLICE_MS ? (int)left : BURST_SLICE_MS;
-        result = call_segment_and_log_errors(settings, call, function);
-        if (result == SLOTSHARE_FULL && is_closed_now(settings, call)) {
+        result = acquire_within_slice(settings, call, acquire, left_ms);
+        if (result == SLOTSHARE_FULL && explain_and_check_closed(settings, call)) {
             break;
         }
     }
@@ -307,21 +411,12 @@ static int wait_while_slots_turn_over(const struct settings *settings, struct at
 /* Acquire a slot for a delivery that no queue runner has started. Try without a wait first, because
  * count_acquires() reads the whole table. */
 static int acquire_for_new_mail(const struct settings *settings, struct attempt_call *take,
-                                int (*function)(struct call *)) {
-    struct call *call = &take->call;
-    const int whole_wait_ms = call->wait_ms;
-    int result = SLOTSHARE_FULL;
-
-    call->wait_ms = 0;
-    if (call->why.would_admit) {
-        result = call_segment_and_log_errors(settings, call, function);
-    }
-    call->wait_ms = whole_wait_ms;
-
+                                int (*acquire)(struct call *)) {
+    const int result = acquire_if_free(settings, &take->call, acquire);
     if (result != SLOTSHARE_FULL) {
         return result;
     }
-    return wait_while_slots_turn_over(settings, take, function);
+    return wait_while_slots_turn_over(settings, take, acquire);
 }
 
 /* Acquire a slot into take->call.held, and count the message with it unless it is counted, or can
@@ -342,8 +437,8 @@ static int acquire_slot_with_wait(const struct settings *settings, struct attemp
      *     neither       now, if a limit counts it     acquire both, and set counted_key
      */
     const uint64_t key = call->limits.message_key;
-    const bool is_counted = is_transport_process() && key != 0 && key == attempt.counted_key;
-    const bool must_be_counted = key != 0 && !is_counted;
+    const bool is_counted = is_transport_process() && key != NO_KEY && key == attempt.counted_key;
+    const bool must_be_counted = key != NO_KEY && !is_counted;
     const bool counts_later = may_count_later && must_be_counted && call->limits.can_count_later;
     call->wait_ms = choose_wait_time_ms(settings, call, is_counted);
 
@@ -355,12 +450,12 @@ static int acquire_slot_with_wait(const struct settings *settings, struct attemp
     }
 
     const int64_t began = clock_ms();
-    int (*function)(struct call *) =
+    int (*acquire)(struct call *) =
         counts_later || is_counted ? call_acquire_connection : call_acquire;
     if (settings->immediate && call->wait_ms > 0 && !is_second_connection(call->connection.host)) {
-        result = acquire_for_new_mail(settings, take, function);
+        result = acquire_for_new_mail(settings, take, acquire);
     } else {
-        result = call_segment_and_log_errors(settings, call, function);
+        result = call_segment_and_log_errors(settings, call, acquire);
     }
     waited_ms += clock_ms() - began;
     safe_call_return_spare(spare);
@@ -368,10 +463,7 @@ static int acquire_slot_with_wait(const struct settings *settings, struct attemp
         return result;
     }
 
-    attempt.due_key = counts_later ? key : 0;
-    if (!counts_later && key != 0) {
-        attempt.counted_key = key;
-    }
+    attempt_plan_count(key, counts_later);
     return SLOTSHARE_OK;
 }
 
@@ -380,13 +472,13 @@ static bool can_reuse_slot(const struct slot *slot, const char *host, const char
     if (slot == NULL || strcmp(attempt.host, host) != 0) {
         return false;
     }
-    return attempt.due_key == 0 || can_count_at_greeting(ends);
+    return !attempt_is_count_due() || can_count_at_greeting(ends);
 }
 
 /* @return a free entry of `slots`; the end of that array if all are in use */
 static struct slot *find_unused_entry(void) {
     struct slot *slot = slots;
-    while (slot < slots + SLOTS_MAX && slot->held.keep != ENTRY_FREE) {
+    while (slot < slots + SLOTS_MAX && is_entry_in_use(slot)) {
         slot++;
     }
     return slot;
@@ -394,20 +486,50 @@ static struct slot *find_unused_entry(void) {
 
 /* If the message is yet to be counted, have others used up the capacity that it needs for that?
  * @param explained  gets the result of call_explain() */
-static bool is_capacity_gone(const struct settings *settings, struct call *explained) {
-    return attempt.due_key != 0 &&
+static bool explain_and_check_capacity_gone(const struct settings *settings,
+                                            struct call *explained) {
+    return attempt_is_count_due() &&
            call_segment_and_log_errors(settings, explained, call_explain) == SLOTSHARE_OK &&
            !explained->limits.can_count_later;
 }
 
-/* First find a slot: that of the last address if it fits, or else a new one. Then put it into the
- * box, and enter the state "acquired". */
+/* Acquire a new slot into a free entry, which stays free after a failure.
+ * @return as slotshare_acquire_for() */
+static int acquire_into_entry(const struct settings *settings,
+                              const struct slotshare_connection *connection, unsigned recipients,
+                              const char *ends, struct slot *slot) {
+    const struct call call = {.connection = *connection, .recipients = recipients, .until = -1};
+    struct attempt_call first = {.call = call};
+    struct attempt_call second = {.call = call};
+
+    int result = acquire_slot_with_wait(settings, &first, can_count_at_greeting(ends));
+    fill_entry(slot, &first.call);
+    if (result == SLOTSHARE_OK && explain_and_check_capacity_gone(settings, &second.call)) {
+        /* Wait again, and count the message with the slot this time. */
+        release_slot(settings, slot);
+        result = acquire_slot_with_wait(settings, &second, /* may_count_later = */ false);
+        fill_entry(slot, &second.call);
+    }
+    if (result != SLOTSHARE_OK) {
+        attempt_cancel_count();
+        return result;
+    }
+
+    /* A program that gets the connection must inherit the slot. Clearing FD_CLOEXEC cannot fail. */
+    (void)fcntl(slot->held.keep, F_SETFD, 0);
+    return SLOTSHARE_OK;
+}
+
+static void forget_reported_reply(void) {
+    reported_host[0] = '\0';
+}
+
 int slot_acquire(const struct settings *settings, const struct slotshare_connection *connection,
                  unsigned recipients, const char *ends) {
     const char *host = connection->host != NULL ? connection->host : "";
     struct slot *slot = attempt.unconnected;
 
-    reported_host[0] = '\0';
+    forget_reported_reply();
     if (can_reuse_slot(slot, host, ends)) {
         empty_box();
     } else {
@@ -418,37 +540,15 @@ int slot_acquire(const struct settings *settings, const struct slotshare_connect
             return SLOTSHARE_FULL;
         }
 
-        const struct call call = {.connection = *connection, .recipients = recipients, .until = -1};
-        struct attempt_call take = {.call = call};
-        struct attempt_call retake = {.call = call};
-
-        /* A call that fails leaves its `held` zeroed, so the entry then stays ENTRY_FREE. `retake`
-         * first gets the explanation of is_capacity_gone(), which its own acquisition replaces. */
-        int result = acquire_slot_with_wait(settings, &take, can_count_at_greeting(ends));
-        slot->held = take.call.held;
-        if (result == SLOTSHARE_OK && is_capacity_gone(settings, &retake.call)) {
-            /* Wait again, and count the message with the slot this time. */
-            release_slot(settings, slot);
-            result = acquire_slot_with_wait(settings, &retake, /* may_count_later = */ false);
-            slot->held = retake.call.held;
-        }
+        const int result = acquire_into_entry(settings, connection, recipients, ends, slot);
         if (result != SLOTSHARE_OK) {
-            attempt.due_key = 0;
             return result;
         }
-
-        /* A program that gets the connection must inherit the slot, so clear FD_CLOEXEC. This
-         * cannot fail. */
-        (void)fcntl(slot->held.keep, F_SETFD, 0);
     }
 
     put_descriptor_into_box(slot->held.keep);
     (void)snprintf(slot->remote, sizeof slot->remote, "%s", find_remote_endpoint(ends));
-
-    /* A child must not inherit the host of a call-out. */
-    (void)snprintf(attempt.host, sizeof attempt.host, "%s", is_transport_process() ? host : "");
-    attempt.unconnected = is_transport_process() ? slot : NULL;
-    attempt.recipients = recipients;
+    attempt_enter_acquired(slot, host, recipients);
     return SLOTSHARE_OK;
 }
 
@@ -478,11 +578,7 @@ int slot_on_smtp_greeting(const struct settings *settings,
     enum { WAIT_MS = 5000 };
     const struct slot *slot = attempt.unconnected;
     if (slot == NULL || !process_has_connection_to(slot->remote)) {
-        /* Either this is smtp:ehlo, which follows smtp:connect in an open session, or the event
-         * has come before its connection, which shows that Exim pipelines. */
-        if (!attempt.is_pipelining) {
-            attempt.is_pipelining = is_transport_process() && !attempt.is_open;
-        }
+        attempt_note_unconnected_greeting();
         return SLOTSHARE_OK;
     }
 
@@ -491,23 +587,21 @@ int slot_on_smtp_greeting(const struct settings *settings,
     struct attempt_call counting = {
         .call = {.connection = *connection, .held = slot->held, .recipients = attempt.recipients}};
 
-    attempt.unconnected = NULL;
-    attempt.due_key = 0;
-    attempt.is_open = true;
-    if (due_key == 0) {
+    attempt_enter_greeted();
+    if (due_key == NO_KEY) {
         return SLOTSHARE_OK;
     }
 
     const int result = count_message_before(settings, &counting, end);
     if (result == SLOTSHARE_OK) {
-        attempt.counted_key = due_key;
+        attempt_note_counted(due_key);
     }
     return result;
 }
 
 void slot_note_no_connection(const struct settings *settings,
                              const struct slotshare_connection *connection) {
-    if (attempt.unconnected != NULL) {
+    if (attempt_is_acquired()) {
         empty_box();
     } else {
         slots_release_closed(settings, connection, /* closed = */ NULL);
@@ -571,7 +665,7 @@ static void wait_for_receiver_to_close(const struct slot *slot, const char *clos
 void slots_release_closed(const struct settings *settings,
                           const struct slotshare_connection *connection, const char *closed) {
     for (struct slot *slot = slots; slot < slots + SLOTS_MAX; slot++) {
-        if (slot->held.keep == ENTRY_FREE || process_has_connection_to(slot->remote)) {
+        if (!is_entry_in_use(slot) || process_has_connection_to(slot->remote)) {
             continue;
         }
 
@@ -582,6 +676,6 @@ void slots_release_closed(const struct settings *settings,
             wait_for_receiver_to_close(slot, closed);
         }
         release_slot(settings, slot);
-        attempt.is_open = false;
+        attempt_note_close();
     }
 }

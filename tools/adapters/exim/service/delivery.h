@@ -45,6 +45,8 @@ struct facts {
     int64_t else_hold;
 };
 
+enum { NO_HOST_HASH = 0, NO_TRANSPORT = 0 }; /**< for `stopped_host` and `probe` of a part */
+
 /** The addresses of one message in one domain. If it is forgotten, Exim routes them once more. */
 struct part {
     struct cached cached; /**< key and time of last use in the cache, in ms */
@@ -57,7 +59,7 @@ struct part {
         int64_t recipients;
         int64_t until; /**< when this is forgotten, in ms */
     } oversized;
-    /* The rest is about one delivery. */
+    /* The rest is about one delivery. parent.c has the states. */
     pid_t parent;
     unsigned recipients;   /**< counted before routing; 0: unknown, as the delivery is forced */
     unsigned greetings;    /**< of receivers, since the last event about an outcome */
@@ -67,9 +69,9 @@ struct part {
     uint64_t stopped_host; /**< hash of the first host of batches that are postponed at once */
     /** A batch that has gone ahead without a slot, until it is greeted, refused, or has ended. */
     struct probe {
-        uint64_t host;   /**< hash of the batch's first host; 0: there is no probe */
+        uint64_t host;   /**< hash of the batch's first host; NO_HOST_HASH: there is no probe */
         int64_t until;   /**< when the other batches stop waiting for it, in ms */
-        pid_t transport; /**< the transport process that tries the host; 0: none has asked yet */
+        pid_t transport; /**< the transport process that tries the host, or NO_TRANSPORT */
     } probe;
 };
 
@@ -139,6 +141,11 @@ struct host_notes {
     bool has_failed; /**< the last attempt to this host has failed, so Exim may skip it */
     bool has_alias;  /**< it is Debian's smarthost */
 };
+
+/** Keep the part's mail away from the fallback hosts, for the rest of this delivery. */
+static inline void part_keep_from_fallback(struct part *part) {
+    part->is_postponed = true;
+}
 
 /** Has a limit refused this transport a host? */
 static inline bool transport_is_refused(const struct transport *transport) {

@@ -11,10 +11,22 @@
  *     routed  for each batch: decide whether the message is grouped, and how large a batch may be
  *     group   for each address: may it enter the current batch?
  *
+ * Only these functions change the phase of a message:
+ *
+ *     phase     entered by                                      test
+ *     sorting   begin_sorting(), at a new parent's first sort   is_sorted_by(), not is_decided_by()
+ *     proposed  propose_grouping(), within the first "routed"   (is never seen by a request)
+ *     grouped   check_grouping_for_host(), if the check passes  is_decided_by(), and is_grouped
+ *     apart     those two if they fail; give_up_grouping()      is_decided_by(), not is_grouped
+ *
+ * The last phase lasts until the next delivery sorts. Transports, and that delivery before its
+ * routing, ask under other process IDs, so they read it without a test of the parent. The leader
+ * outlasts a delivery, until a sort finds that it is no member.
+ *
  * The members of a message form a list, in which each names the one before it. Messages and domains
  * are in caches of a fixed size, so any link of that list can be forgotten. A walk begins at
  * routing.last_domain, and follows previous_domain(). After routing.domains names it reaches "", or
- * earlier NULL if a link is forgotten. may_be_grouped() then fails, and the other walks just stop.
+ * earlier NULL if a link is forgotten.
  */
 #include "tools/adapters/exim/service/grouping.h"
 
@@ -43,7 +55,7 @@ static struct message {
     /* The batches of the last delivery. */
     struct decision {
         pid_t parent;
-        uint64_t host;           /* hash of the first host for which `is_grouped` holds */
+        uint64_t checked_host;   /* hash of the last batch's first host; 0: none yet */
         unsigned batched;        /* the addresses in all batches so far */
         unsigned batched_before; /* the value of `batched` when the last batch began */
         unsigned batch_size;     /* the most addresses in a batch; fixed, as transports count it */
@@ -67,6 +79,31 @@ static struct message *find_message(const struct request *request) {
     return message;
 }
 
+static bool is_sorted_by(const struct message *message, pid_t parent) {
+    return message->routing.parent == parent;
+}
+
+static bool is_decided_by(const struct message *message, pid_t parent) {
+    return message->decision.parent == parent;
+}
+
+static void begin_sorting(struct message *message, pid_t parent) {
+    message->routing = (struct routing){.parent = parent};
+    message->is_grouped = false;
+}
+
+static bool has_leader(const struct message *message) {
+    return message->leader[0] != '\0';
+}
+
+static bool is_leader(const struct message *message, const char *name) {
+    return strcmp(name, message->leader) == 0;
+}
+
+static void drop_leader(struct message *message) {
+    message->leader[0] = '\0';
+}
+
 static uint64_t key_of_domain(const struct message *message, const char *name) {
     return exim_hash(name, message->cached.key + (uint64_t)message->routing.parent);
 }
@@ -79,7 +116,7 @@ static struct request with_domain(const struct request *request, const char *dom
 
 /* @param name  NULL: the request is about a batch of several domains, which are all members */
 static bool is_member(const struct message *message, const char *name) {
-    if (name == NULL || strcmp(name, message->leader) == 0) {
+    if (name == NULL || is_leader(message, name)) {
         return true;
     }
 
@@ -142,9 +179,8 @@ static struct message *message_in_delivery(const struct client *client) {
         *message = (struct message){.cached = {.key = key, .used_at = service_clock()}};
     }
 
-    if (message->routing.parent != client->pid) {
-        message->routing = (struct routing){.parent = client->pid};
-        message->is_grouped = false;
+    if (!is_sorted_by(message, client->pid)) {
+        begin_sorting(message, client->pid);
     }
     return message;
 }
@@ -167,8 +203,8 @@ static void note_domain(struct service *service, struct request request, struct 
         memcpy(domain->previous, routing->last_domain, sizeof domain->previous);
         (void)snprintf(routing->last_domain, sizeof routing->last_domain, "%s", name);
         routing->domains++;
-    } else if (strcmp(name, message->leader) == 0) {
-        message->leader[0] = '\0';
+    } else if (is_leader(message, name)) {
+        drop_leader(message); /* with limits of its own, it cannot stand for the members */
     }
 }
 
@@ -177,7 +213,7 @@ void grouping_answer_sort(struct service *service, struct client *client) {
     const char *name = client->request.to.domain;
 
     /* Exim sorts again before it turns to the fallback hosts. */
-    if (message->decision.parent != client->pid) {
+    if (!is_decided_by(message, client->pid)) {
         note_domain(service, client->request, message);
         if (is_member(message, name)) {
             message->routing.recipients++;
@@ -213,15 +249,11 @@ static const char *previous_domain(const struct message *message, const char *na
     return domain->cached.key == key ? domain->previous : NULL;
 }
 
-/* Do the batches still fit the limits, and has no member got limits of its own? */
-static bool may_be_grouped(struct service *service, const struct request *request,
-                           const struct message *message) {
-    const unsigned size = message->decision.batch_size;
-    if (size == 0 || size_for_limits(service, request, size) < size) {
-        return false;
-    }
-    if (message->leader[0] != '\0' &&
-        has_own_limits(service, with_domain(request, message->leader))) {
+/* Is the list of members complete, and has neither a member nor the leader got limits of its own?
+ */
+static bool are_all_still_members(struct service *service, const struct request *request,
+                                  const struct message *message) {
+    if (has_leader(message) && has_own_limits(service, with_domain(request, message->leader))) {
         return false;
     }
 
@@ -239,13 +271,23 @@ static bool may_be_grouped(struct service *service, const struct request *reques
     return is_list_complete;
 }
 
-/* Choose the leader, and give its part the recipients of all members. A leader stays the same in
- * later deliveries, because its account knows how many recipients are left. Call this only after
- * may_be_grouped(), which has checked that the list of members ends. */
+/* Do the batches still fit the limits, and has no member got limits of its own? */
+static bool may_be_grouped(struct service *service, const struct request *request,
+                           const struct message *message) {
+    const unsigned size = message->decision.batch_size;
+    if (size == 0 || size_for_limits(service, request, size) < size) {
+        return false;
+    }
+    return are_all_still_members(service, request, message);
+}
+
+/* Choose the leader, and give its part the recipients of all members. While a leader is a member,
+ * it stays the same in later deliveries, because its account knows how many recipients are left.
+ * Call this only after may_be_grouped(), which has checked that the list of members ends. */
 static void give_recipients_to_leader(struct service *service, const struct client *client,
                                       struct message *message) {
     const struct request *request = &client->request;
-    if (message->leader[0] == '\0') {
+    if (!has_leader(message)) {
         (void)snprintf(message->leader, sizeof message->leader, "%s",
                        empty_if_null(request->to.domain));
     }
@@ -256,7 +298,7 @@ static void give_recipients_to_leader(struct service *service, const struct clie
     for (const char *name = message->routing.last_domain; name != NULL && *name != '\0';
          name = previous_domain(message, name)) {
         const struct request member = with_domain(request, name);
-        if (strcmp(name, message->leader) != 0) {
+        if (!is_leader(message, name)) {
             backlog_note_slot_granted(service, &member); /* it waits under the leader's name */
         }
     }
@@ -264,10 +306,10 @@ static void give_recipients_to_leader(struct service *service, const struct clie
 
 /* Has this delivery sorted several members, or has an earlier one chosen a leader? */
 static bool has_members_to_group(const struct message *message, pid_t parent) {
-    if (message->routing.parent != parent) {
+    if (!is_sorted_by(message, parent)) {
         return false;
     }
-    return message->routing.domains > 1 || message->leader[0] != '\0';
+    return message->routing.domains > 1 || has_leader(message);
 }
 
 /* Return the most addresses for a batch: all of the members, unless max_rcpt or a limit is lower.
@@ -281,30 +323,44 @@ static unsigned choose_batch_size(struct service *service, const struct request 
     return size_for_limits(service, request, size);
 }
 
-/* Each host can have limits of its own, so check a grouped message again when its host changes. No
- * host is recorded before the first batch, so that one is always checked. */
-static void check_grouping_for_host(struct service *service, const struct request *request,
-                                    struct message *message, uint64_t host) {
-    if (message->is_grouped && message->decision.host != host) {
-        message->is_grouped = may_be_grouped(service, request, message);
-    }
-}
-
-/* At the first batch of a delivery, group its members if the limits allow that.
- * @return the hash of the batch's host */
-static uint64_t decide_for_first_batch(struct service *service, const struct client *client,
-                                       const struct facts *facts, struct message *message) {
+/* Propose to group the members if there are several. check_grouping_for_host() must follow. */
+static void propose_grouping(struct service *service, const struct client *client,
+                             const struct facts *facts, struct message *message) {
     message->is_grouped = has_members_to_group(message, client->pid);
     if (message->is_grouped) {
         message->decision.batch_size = choose_batch_size(service, &client->request, message, facts);
     }
+}
+
+/* Check a grouping unless it was checked for this host, which can have limits of its own. A
+ * proposal has no checked_host yet, and so is always checked. */
+static void check_grouping_for_host(struct service *service, const struct request *request,
+                                    struct message *message, uint64_t host) {
+    if (message->is_grouped && message->decision.checked_host != host) {
+        message->is_grouped = may_be_grouped(service, request, message);
+    }
+}
+
+/* At the first batch of a delivery, group its members if the limits allow that. */
+static void decide_at_first_batch(struct service *service, const struct client *client,
+                                  const struct facts *facts, struct message *message) {
+    propose_grouping(service, client, facts, message);
 
     const uint64_t host = exim_hash(client->request.to.host, 0);
     check_grouping_for_host(service, &client->request, message, host);
     if (message->is_grouped) {
         give_recipients_to_leader(service, client, message);
     }
-    return host;
+    message->decision.checked_host = host;
+}
+
+/* A later batch can only end the grouping. It has no slot yet, and asks for one under its own
+ * domain. */
+static void decide_at_later_batch(struct service *service, const struct client *client,
+                                  struct message *message) {
+    const uint64_t host = exim_hash(client->request.to.host, 0);
+    check_grouping_for_host(service, &client->request, message, host);
+    message->decision.checked_host = host;
 }
 
 void grouping_decide(struct service *service, const struct client *client,
@@ -314,17 +370,13 @@ void grouping_decide(struct service *service, const struct client *client,
         return;
     }
 
-    struct decision *decision = &message->decision;
-    const bool is_first_batch = decision->parent != client->pid;
-    if (is_first_batch) {
-        *decision = (struct decision){.parent = client->pid};
-        decision->host = decide_for_first_batch(service, client, facts, message);
-    } else { /* a later batch can only end the grouping */
-        const uint64_t host = exim_hash(client->request.to.host, 0);
-        check_grouping_for_host(service, &client->request, message, host);
-        decision->host = host;
+    if (is_decided_by(message, client->pid)) {
+        decide_at_later_batch(service, client, message);
+    } else {
+        message->decision = (struct decision){.parent = client->pid};
+        decide_at_first_batch(service, client, facts, message);
     }
-    decision->batched_before = decision->batched;
+    message->decision.batched_before = message->decision.batched;
 }
 
 /* ---- batches ---- */
@@ -333,7 +385,7 @@ void grouping_decide(struct service *service, const struct client *client,
 void grouping_use_leader(struct client *client, struct facts *facts) {
     struct request *request = &client->request;
     const struct message *message = find_message(request);
-    if (message == NULL || message->leader[0] == '\0' || !is_member(message, request->to.domain)) {
+    if (message == NULL || !has_leader(message) || !is_member(message, request->to.domain)) {
         return;
     }
 
@@ -346,7 +398,7 @@ void grouping_use_leader(struct client *client, struct facts *facts) {
 
 bool grouping_has_leader(const struct request *request) {
     const struct message *message = find_message(request);
-    return message != NULL && message->leader[0] != '\0';
+    return message != NULL && has_leader(message);
 }
 
 /* Leave the members to the next delivery, which sorts them again. */
@@ -362,6 +414,12 @@ static void postpone_members(const struct client *client, const struct message *
         part_postpone_for_lack_of_slot(&member);
         name = previous_domain(message, name);
     }
+}
+
+/* End the grouping for a batch that has already asked for its slot under the leader's name. */
+static void give_up_grouping(const struct client *client, struct message *message) {
+    message->is_grouped = false;
+    postpone_members(client, message);
 }
 
 /* Return the most addresses for the current batch, which is what account_price() lets the limits
@@ -380,7 +438,7 @@ static unsigned max_addresses_of_batch(const struct request *request, const stru
 
 void grouping_answer(struct service *service, struct client *client, const struct facts *facts) {
     struct message *message = find_message(&client->request);
-    if (message == NULL || message->decision.parent != client->pid ||
+    if (message == NULL || !is_decided_by(message, client->pid) ||
         !is_member(message, client->request.to.domain)) {
         client_append(client, "apart\n");
         return;
@@ -390,8 +448,7 @@ void grouping_answer(struct service *service, struct client *client, const struc
     const bool is_batch_empty = message->decision.batched == message->decision.batched_before;
     if (message->is_grouped && is_batch_empty &&
         !may_be_grouped(service, &client->request, message)) {
-        message->is_grouped = false;
-        postpone_members(client, message);
+        give_up_grouping(client, message);
     }
     if (!message->is_grouped) {
         client_append(client, "apart\n");

@@ -13,15 +13,22 @@
  * A *probe* is a batch that goes ahead without a reservation, because only a transport can find out
  * whether Exim tries its host. A *part* is all addresses of a message in one domain.
  *
- * client->request begins as a copy of facts->request, and is turned into the question for the
- * limits. These fields change only in the copy:
+ * Three marks of a part decide about its later mail. part_postpone_for_lack_of_slot() sets all,
+ * so a new refusal of a batch should follow postpone_batch().
  *
- *     field       on entry                   before routing             after routing
- *     to.host     as Exim names it           the known host or hosts    only to word a refusal
- *     alias       as Exim names it           dropped unless the host is known to have it
- *     recipients  of the whole message       of the part, if held       estimate for the batch
- *     wait_ms     wait=, or for new mail     TOKEN_WAIT_MS or more      prepare_reservation()
- *                 the longer burst=
+ *     mark              effect                                         lasts
+ *     is_postponed      no batch goes to a fallback host               for this delivery
+ *     stopped_host      batches for that host are postponed at once    for this delivery
+ *     held_until, host  routing first checks that host for a slot      until that time
+ *
+ * The probe of a part has these states:
+ *
+ *     none      at first, and after the greeting (transport.c) or the end of its process
+ *     begun     begin_probe(); Exim has yet to fork its transport
+ *     running   that transport has asked (transport.c); if it is refused, it sets stopped_host
+ *
+ * facts->request never changes here. Its copy, client->request, is the question for the limits:
+ * direct_to_known_hosts_and_check() prepares it before routing, and prepare_reservation() after.
  *
  * References such as deliver.c:4621 are to the source of Exim 4.96.
  */
@@ -53,14 +60,20 @@ enum {
     PACED_MS = WRITTEN_PACE_MAX_MS + 3000
 };
 
+/* Forget what an earlier parent has done. The hold and `oversized` expire by their own times, and
+ * the account is begun at the first batch, from what the last delivery has left. */
+static void begin_delivery_of_part(struct part *part, pid_t parent) {
+    part->parent = parent;
+    part->recipients = 0;
+    part->is_postponed = false;
+    part->probe.host = NO_HOST_HASH;
+    part->stopped_host = NO_HOST_HASH;
+}
+
 struct part *part_in_delivery(const struct request *request, pid_t parent) {
     struct part *part = part_of(request);
     if (part->parent != parent) {
-        part->parent = parent;
-        part->recipients = 0;
-        part->is_postponed = false;
-        part->probe.host = 0;
-        part->stopped_host = 0;
+        begin_delivery_of_part(part, parent);
     }
     return part;
 }
@@ -112,6 +125,16 @@ static bool direct_to_known_hosts_and_check(struct service *service, struct clie
     return false;
 }
 
+/* Record that the addresses of a part, as far as they are known, wait in the queue. */
+static void note_held_address(struct service *service, struct client *client,
+                              const struct part *part) {
+    struct request *request = &client->request;
+    request->recipients = part->recipients;
+    backlog_note_message_waiting(service, request);
+    queue_runs_note_deferral();
+    starts_note_deferral(service, client);
+}
+
 /* Answer Exim's option hold_domains, which it expands once for each address. */
 void exim_answer_before_routing(struct service *service, struct client *client,
                                 const struct facts *facts) {
@@ -134,10 +157,7 @@ void exim_answer_before_routing(struct service *service, struct client *client,
     }
 
     if (part->is_held) {
-        request->recipients = part->recipients;
-        backlog_note_message_waiting(service, request);
-        queue_runs_note_deferral();
-        starts_note_deferral(service, client);
+        note_held_address(service, client, part);
     }
     client_append(client, part->is_held ? "no mail waits: its host has no slot\n" : "ok\n");
 }
@@ -170,6 +190,13 @@ static bool is_known_oversized(const struct oversized *oversized, const struct r
     return oversized->recipients == request->recipients && oversized->until >= service_clock();
 }
 
+/* Keep a batch in the queue, and away from the fallback hosts. Its host gets the short retry rule
+ * (retry_rule.c), which never bounces the mail. */
+static void postpone_batch(struct parent *parent, const struct request *request) {
+    part_postpone_for_lack_of_slot(request);
+    parent_record_name(parent, POSTPONED_HOST, request->to.host);
+}
+
 /* The hook for a batch that gets no reservation. It stays in the queue, unless it only seems too
  * large, or the result lets mail leave without limits (result_defers_mail()). */
 static void on_slot_reservation_failed(struct service *service, struct client *client, int result) {
@@ -190,8 +217,7 @@ static void on_slot_reservation_failed(struct service *service, struct client *c
     }
 
     if (result_defers_mail(request, result)) {
-        part_postpone_for_lack_of_slot(request);
-        parent_record_name(parent, POSTPONED_HOST, request->to.host);
+        postpone_batch(parent, request);
     }
     leave_in_queue(service, client, result);
 }
@@ -240,8 +266,13 @@ static bool is_probing(const struct service *service, const struct probe *probe,
     if (probe->host != host) {
         return false;
     }
-    const bool awaits_transport = probe->transport == 0;
+    const bool awaits_transport = probe->transport == NO_TRANSPORT;
     return awaits_transport || exim_find_process(service, probe->transport) != NULL;
+}
+
+static void begin_probe(struct part *part, uint64_t host) {
+    part->probe = (struct probe){
+        .host = host, .until = service_clock() + PROBE_MS, .transport = NO_TRANSPORT};
 }
 
 static void reserve(struct service *service, struct client *client);
@@ -253,7 +284,7 @@ static void wait_for_probe(struct service *service, struct client *client, struc
         return;
     }
 
-    part->is_postponed = true;
+    part_keep_from_fallback(part);
     const char *name = client->request.to.host != NULL ? client->request.to.host : "the host";
     client_append(client, "no mail waits until %s has taken other recipients\n", name);
 }
@@ -280,7 +311,7 @@ static void reserve(struct service *service, struct client *client) {
     } else if (follows_probe) {
         wait_for_probe(service, client, part);
     } else if (needs_probe(service, request)) {
-        part->probe = (struct probe){.host = host, .until = service_clock() + PROBE_MS};
+        begin_probe(part, host);
         client_append(client, "ok\n");
     } else if (large_message_must_yield(service, request)) {
         on_slot_reservation_failed(service, client, SLOTSHARE_FULL);
@@ -324,6 +355,10 @@ static bool process_may_predate_service(const struct service *service, const str
     return started < service_started;
 }
 
+static bool has_later_domains(const struct parent *parent, int64_t message_recipients) {
+    return parent->recipients < message_recipients;
+}
+
 /* Set the recipients of a batch, and how long it waits for its slot. Each of these rules for the
  * wait overrides the earlier ones:
  *
@@ -333,9 +368,7 @@ static bool process_may_predate_service(const struct service *service, const str
  * 3. If it waits at all, and only for a pace, it waits for at least PACED_MS. */
 static void prepare_reservation(struct service *service, struct request *request,
                                 const struct facts *facts, const struct parent *parent) {
-    const int64_t message_recipients = request->recipients;
-    const bool has_later_domains = parent->recipients < message_recipients;
-    if (has_later_domains) {
+    if (has_later_domains(parent, /* message_recipients = */ request->recipients)) {
         request->wait_ms = facts->request.wait_ms;
     }
 
@@ -386,6 +419,12 @@ static void note_batch_in_parent(const struct service *service, const struct req
     parent->is_in_fallback = request->to.host != NULL && facts->address == NULL;
 }
 
+/* Exim gives every deferred address to the fallback hosts (deliver.c:3783), also one that was only
+ * postponed. That mail must stay in the queue. */
+static bool may_have_been_postponed(const struct parent *parent, const struct part *part) {
+    return part->is_postponed || parent->is_incomplete;
+}
+
 /* Answer Exim's option message_size_limit, which it expands for each batch. The host is the first
  * one on its list. */
 void exim_answer_after_routing(struct service *service, struct client *client,
@@ -397,9 +436,7 @@ void exim_answer_after_routing(struct service *service, struct client *client,
     note_batch_in_parent(service, request, facts, parent, part);
     refund_note_routed(service, client, facts, parent);
 
-    /* Exim gives every deferred address to the fallback hosts (deliver.c:3783), also one that was
-     * only postponed. That mail must stay in the queue. */
-    if (parent->is_in_fallback && (part->is_postponed || parent->is_incomplete)) {
+    if (parent->is_in_fallback && may_have_been_postponed(parent, part)) {
         refuse_fallback_host(service, client, part);
         return;
     }

@@ -10,8 +10,15 @@
  *
  * When the parent ends or turns to its fallback hosts, the bill is *settled*: all that was paid
  * above the most that can have been accepted is refunded. If that amount is in doubt, nothing is
- * refunded. A *transaction* is one offer of a batch to one IP address. refund.h lists the events
- * about it.
+ * refunded. A *transaction* is one offer of a batch to one IP address. refund.h lists Exim's events
+ * about it. They change a batch as follows:
+ *
+ *     event                      change
+ *     a new transaction          `offered` takes over `deferred`; the rest is cleared
+ *     tcp:connect, greeting      set and clear awaits_greeting
+ *     4xx reply to RCPT          `deferred` rises by one
+ *     refusal, certain failure   `deferred` rises to `offered`
+ *     other failure              is_in_doubt, unless all are deferred
  */
 #include "tools/adapters/exim/service/refund.h"
 
@@ -81,6 +88,16 @@ static struct batch *find_batch(const struct bill *bill, pid_t transport) {
 
 /* ---- settling ---- */
 
+/* Set *is_unknown if the part still has a lease, which leaves the outcome open. */
+static void note_open_leases(const struct service *service, const struct bill *bill,
+                             bool *is_unknown) {
+    for (struct lease *lease = service->leases; lease != NULL; lease = lease->next) {
+        if (line_lease_of(lease)->exim.part == bill->part && !lease_is_over(lease)) {
+            *is_unknown = true;
+        }
+    }
+}
+
 /* Return the most that receivers can have accepted or rejected, even if the parent was killed. */
 static struct volume max_accepted(const struct service *service, const struct bill *bill) {
     struct volume accepted = {0};
@@ -101,12 +118,7 @@ static struct volume max_accepted(const struct service *service, const struct bi
         }
     }
 
-    /* A lease of the part leaves the outcome open, too. */
-    for (struct lease *lease = service->leases; lease != NULL; lease = lease->next) {
-        if (line_lease_of(lease)->exim.part == bill->part && !lease_is_over(lease)) {
-            is_unknown = true;
-        }
-    }
+    note_open_leases(service, bill, &is_unknown);
 
     /* If more was delivered than this estimate allows, it cannot be trusted. */
     accepted.recipients = MIN(accepted.recipients, undeferred);
@@ -164,6 +176,11 @@ static void settle(struct service *service, struct bill *bill, uint64_t mail) {
     bill->delivered = 0;
 }
 
+/* The bill gives up all its payments, so the next batches are priced as if none had been made. */
+static void let_part_count_again(struct part *part) {
+    part->account.counted = 0;
+}
+
 static bool has_one_batch_and_payment(const struct bill *bill) {
     if (bill == NULL || bill->batches == NULL || bill->batches->next != NULL) {
         return false;
@@ -205,7 +222,7 @@ bool refund_before_counting_again(struct service *service, const struct client *
     }
 
     if (has_one_batch_and_payment(bill)) {
-        part_of(&client->request)->account.counted = 0;
+        let_part_count_again(part_of(&client->request));
     }
     receipt_refund(&payment->receipt, service->segment.handle, /* kept = */ 0, REFUND_SENDER_NOW);
     LL_DELETE(bill->payments, payment);
@@ -257,7 +274,7 @@ void refund_note_routed(struct service *service, const struct client *client,
     if (begins_fallback && !part->is_postponed) {
         bill->is_in_fallback = true;
         settle(service, bill, REFUND_SENDER_NOW);
-        part->account.counted = 0;
+        let_part_count_again(part);
     }
 }
 
@@ -293,6 +310,29 @@ static void add_batch(struct bill *bill, struct batch initial) {
     LL_PREPEND(bill->batches, batch);
 }
 
+/* The new transaction has the recipients that the last one has deferred. If there are none, Exim
+ * goes to the next host only because the whole message has failed, so the number stays. At the same
+ * address, that inference is not made, and `offered`, a lower bound, drops to 0. */
+static void begin_transaction(struct batch *batch, uint64_t address) {
+    if (batch->deferred > 0 || address == batch->address) {
+        batch->offered = batch->deferred;
+    }
+    batch->deferred = 0;
+    batch->address = address;
+    batch->awaits_greeting = false;
+}
+
+/* If the last host may have kept the content, more can be accepted than the batches show.
+ * @return whether the batch was in doubt */
+static bool move_doubt_to_bill(struct batch *batch, struct bill *bill) {
+    const bool was_in_doubt = batch->is_in_doubt;
+    if (was_in_doubt) {
+        bill->is_incomplete = true;
+    }
+    batch->is_in_doubt = false;
+    return was_in_doubt;
+}
+
 bool refund_note_transaction(struct service *service, const struct client *client,
                              const struct facts *facts) {
     const uint64_t address = facts->address_key;
@@ -311,22 +351,8 @@ bool refund_note_transaction(struct service *service, const struct client *clien
         return false;
     }
 
-    /* The new transaction has the recipients that the last one has deferred. If there are none,
-     * Exim goes to the next host only because the whole message has failed, so the number stays. */
-    if (batch->deferred > 0 || address == batch->address) {
-        batch->offered = batch->deferred;
-    }
-    batch->deferred = 0;
-    batch->address = address;
-    batch->awaits_greeting = false;
-
-    /* The last host may have kept the content, so more can be accepted than the batches show. */
-    const bool was_in_doubt = batch->is_in_doubt;
-    if (was_in_doubt) {
-        bill->is_incomplete = true;
-    }
-    batch->is_in_doubt = false;
-    return was_in_doubt;
+    begin_transaction(batch, address);
+    return move_doubt_to_bill(batch, bill);
 }
 
 void refund_await_greeting(const struct service *service, const struct client *client) {

@@ -11,6 +11,10 @@
  * "address" before routing, "sort", "routed" and "group" after it, "host" before each address of a
  * host, and "further" before each further MAIL FROM. "check" only tests the settings.
  *
+ * The request exists twice. facts->request has the words as parsed, and only a group's leader can
+ * replace its domain. client->request is the question for the limits, which each step adapts. So
+ * read what Exim has said from the first, and pass the second to the limits.
+ *
  * An upgrade replaces Exim's files before the service restarts, so unknown words are ignored. Only
  * "check" reports them.
  */
@@ -190,6 +194,10 @@ static void answer_settings_check(struct service *service, struct client *client
 
 /* ---- events ---- */
 
+static bool is_event(const struct facts *facts, const char *name) {
+    return strcmp(facts->event, name) == 0;
+}
+
 /* If several MX hosts defer a message at MAIL or DATA, Exim reports only the last reply. A pace
  * would take the other attempts for accepted, and never pause. So report the last reply once more
  * for each earlier host.
@@ -246,32 +254,47 @@ static void note_deferred_recipient(struct envelope *envelope, const struct requ
     }
 }
 
-/* Answer the events about a failure. Exim also raises them if one of our limits has refused. */
-static void answer_failure_event(struct service *service, struct client *client,
-                                 const struct facts *facts) {
-    struct exim_process *process = exim_find_process(service, client->pid);
-    const bool was_refused =
-        facts->is_refused || (process != NULL && transport_is_refused(&process->transport));
-    const bool is_partial = refuses_only_some(service, client, facts->event);
-
-    /* Update the bill, the attempt and the transport's count of recipients. */
-    if (strcmp(facts->event, "msg:fail:delivery") == 0) {
+/* Update the bill, the attempt and the transport's count of recipients.
+ * @param process  NULL: it is unknown
+ * @param was_refused  one of our limits has caused the failure */
+static void note_failed_recipients(struct service *service, struct client *client,
+                                   const struct facts *facts, struct exim_process *process,
+                                   bool was_refused) {
+    if (is_event(facts, "msg:fail:delivery")) {
         refund_note_recipient(service, &client->request, MAIL_REJECTED);
     }
     if (!was_refused) {
         refund_note_failure(service, client, facts);
         attempt_note_failure(service, client, facts->event);
     }
-    if (process != NULL && strcmp(facts->event, "msg:rcpt:host:defer") == 0) {
+    if (process != NULL && is_event(facts, "msg:rcpt:host:defer")) {
         note_deferred_recipient(&process->transport.envelope, &client->request);
     }
+}
 
+/* An outcome ends the part's count of greetings. msg:defer, which comes after the last host, uses
+ * that count first. */
+static void note_failure_in_part(struct service *service, struct client *client,
+                                 const struct facts *facts) {
     struct part *part = part_of(&client->request);
-    if (strcmp(facts->event, "msg:defer") == 0) {
+    if (is_event(facts, "msg:defer")) {
         report_replies_of_earlier_hosts(service, &client->request, part->greetings);
         starts_note_failure(service, client);
     }
     part->greetings = 0;
+}
+
+/* Answer the events about a failure. Exim also raises them if one of our limits has refused. */
+static void answer_failure_event(struct service *service, struct client *client,
+                                 const struct facts *facts) {
+    struct exim_process *process = exim_find_process(service, client->pid);
+    const bool was_refused =
+        facts->is_refused || (process != NULL && transport_is_refused(&process->transport));
+    /* This reads the attempt, so it comes before the failure is noted there. */
+    const bool is_partial = refuses_only_some(service, client, facts->event);
+
+    note_failed_recipients(service, client, facts, process, was_refused);
+    note_failure_in_part(service, client, facts);
 
     /* Pass the receiver's reply to the limits, and answer. */
     if (is_partial) {
@@ -279,7 +302,7 @@ static void answer_failure_event(struct service *service, struct client *client,
     } else {
         answer_smtp_reply_report(service, client);
     }
-    if (strcmp(facts->event, "msg:host:defer") == 0 && !was_refused) {
+    if (is_event(facts, "msg:host:defer") && !was_refused) {
         note_host_error(service, facts, process);
     }
 }
@@ -326,23 +349,22 @@ static void dispatch_delivery_event(struct service *service, struct client *clie
         return;
     }
 
-    if (strcmp(facts->event, "routed") == 0) {
+    if (is_event(facts, "routed")) {
         retry_rule_listen(service);
         exim_answer_after_routing(service, client, facts, &process->exim->parent);
-    } else if (strcmp(facts->event, "host") == 0) {
+    } else if (is_event(facts, "host")) {
         /* This counts as a delivery even if Exim skips the host, because it is down. */
         service->delivery_at = service_clock();
         exim_answer_before_trying_host(service, client, facts, process);
-    } else if (strcmp(facts->event, "tcp:connect") == 0) {
+    } else if (is_event(facts, "tcp:connect")) {
         exim_answer_tcp_connect_event(service, client, facts, process);
-    } else if (strcmp(facts->event, "further") == 0) {
+    } else if (is_event(facts, "further")) {
         exim_answer_further_message(service, client, facts, &process->exim->transport);
-    } else if (strcmp(facts->event, "tcp:close") == 0) {
+    } else if (is_event(facts, "tcp:close")) {
         refund_note_close(service, client, facts);
         exim_handle_tcp_close_event(service, process);
         client_append(client, "ok\n");
-    } else if (strcmp(facts->event, "smtp:connect") == 0 ||
-               strcmp(facts->event, "smtp:ehlo") == 0) {
+    } else if (is_event(facts, "smtp:connect") || is_event(facts, "smtp:ehlo")) {
         exim_answer_smtp_greeting_event(service, client, facts, &process->exim->transport);
     } else {
         client_append(client, "ok\n"); /* a later Exim can have further events */
@@ -361,6 +383,36 @@ static void answer_address_event(struct service *service, struct client *client,
     exim_answer_before_routing(service, client, facts);
 }
 
+/* Let one domain stand for all that share a batch to a smarthost (grouping.h). "routed" decides
+ * that, and so is noted under its own domain here, before it is answered. */
+static void apply_grouping(struct service *service, struct client *client, struct facts *facts) {
+    if (is_event(facts, "routed")) {
+        (void)starts_note_attempt(service, client, facts);
+        grouping_decide(service, client, facts);
+    }
+    grouping_use_leader(client, facts);
+}
+
+/* Answer any event but "address" and "sort". */
+static void dispatch_event(struct service *service, struct client *client,
+                           const struct facts *facts, const char *invalid_word) {
+    if (is_for_other_segment(service, facts)) {
+        client_append(client, "no mail waits: give slotshare-socket the --name and --directory "
+                              "that SLOTSHARE_SETTINGS has\n");
+    } else if (is_event(facts, "group")) {
+        grouping_answer(service, client, facts);
+    } else if (is_event(facts, "check")) {
+        answer_settings_check(service, client, invalid_word);
+    } else if (is_event(facts, "msg:delivery")) {
+        host_errors_note_delivery(facts);
+        answer_delivered_recipient(service, client, facts);
+    } else if (strncmp(facts->event, "msg:", strlen("msg:")) == 0) {
+        answer_failure_event(service, client, facts);
+    } else {
+        dispatch_delivery_event(service, client, facts);
+    }
+}
+
 void exim_answer(struct service *service, struct client *client, char *words) {
     struct facts facts;
     const char *invalid_word = parse_facts(&facts, words);
@@ -369,35 +421,15 @@ void exim_answer(struct service *service, struct client *client, char *words) {
     service->server = "Exim";
 
     /* These two events are about the address's own domain. */
-    if (strcmp(facts.event, "address") == 0) {
+    if (is_event(&facts, "address")) {
         answer_address_event(service, client, &facts);
         return;
     }
-    if (strcmp(facts.event, "sort") == 0) {
+    if (is_event(&facts, "sort")) {
         grouping_answer_sort(service, client);
         return;
     }
 
-    /* From here on, one domain can stand for all that share a batch to a smarthost (grouping.h). */
-    if (strcmp(facts.event, "routed") == 0) {
-        (void)starts_note_attempt(service, client, &facts);
-        grouping_decide(service, client, &facts);
-    }
-    grouping_use_leader(client, &facts);
-
-    if (is_for_other_segment(service, &facts)) {
-        client_append(client, "no mail waits: give slotshare-socket the --name and --directory "
-                              "that SLOTSHARE_SETTINGS has\n");
-    } else if (strcmp(facts.event, "group") == 0) {
-        grouping_answer(service, client, &facts);
-    } else if (strcmp(facts.event, "check") == 0) {
-        answer_settings_check(service, client, invalid_word);
-    } else if (strcmp(facts.event, "msg:delivery") == 0) {
-        host_errors_note_delivery(&facts);
-        answer_delivered_recipient(service, client, &facts);
-    } else if (strncmp(facts.event, "msg:", strlen("msg:")) == 0) {
-        answer_failure_event(service, client, &facts);
-    } else {
-        dispatch_delivery_event(service, client, &facts);
-    }
+    apply_grouping(service, client, &facts);
+    dispatch_event(service, client, &facts, invalid_word);
 }

@@ -39,6 +39,12 @@
  *     tcp:connect                     CONNECTING, also while it waits for the slot
  *     msg:host:defer (host_errors.c)  HIDING_ERROR if the record is to be hidden, or else CHOOSING
  *
+ * Its other fields have these writers:
+ *
+ *     pipelines  set by a banner before tcp:connect; cleared by tcp:close
+ *     counted    set by end_leases(); cleared if the message must count again (also next_host.c)
+ *     envelope   begun by enter_connecting() and at "further"; request.c adds the deferrals
+ *
  * This file sets part->is_postponed and parent->is_incomplete, and never clears them. With either,
  * parent.c keeps the mail away from the fallback hosts for the rest of the delivery.
  *
@@ -101,8 +107,8 @@ static void mark_host_refused(struct service *service, const struct request *req
     struct part *part = part_of(request);
 
     transport->verdict = HOST_REFUSED;
-    part->is_postponed = true;
-    if (part->probe.host != 0) {
+    part_keep_from_fallback(part);
+    if (part->probe.host != NO_HOST_HASH) {
         part->stopped_host = part->probe.host;
     }
 
@@ -113,15 +119,21 @@ static void mark_host_refused(struct service *service, const struct request *req
     }
 }
 
+/* Make the transition to HOST_RENEWED: all effects of a refusal, and then its special case. */
+static void enter_renewed(struct service *service, struct client *client,
+                          struct transport *transport) {
+    part_postpone_for_lack_of_slot(&client->request);
+    mark_host_refused(service, &client->request, transport);
+    attempt_note_refusal(service, client);
+    refund_note_refusal(service, client);
+    assume_renewed_retry_record(transport);
+}
+
 /* The hook for a transport that gets no slot, or whose message cannot be counted. */
 static void on_slot_refused(struct service *service, struct client *client, int result) {
     struct exim_process *process = exim_find_process(service, client->pid);
     if (result_defers_mail(&client->request, result) && process != NULL) {
-        part_postpone_for_lack_of_slot(&client->request);
-        mark_host_refused(service, &client->request, &process->transport);
-        attempt_note_refusal(service, client);
-        refund_note_refusal(service, client);
-        assume_renewed_retry_record(&process->transport); /* narrows HOST_REFUSED to HOST_RENEWED */
+        enter_renewed(service, client, &process->transport);
     }
 
     if (result == SLOTSHARE_ERECIPIENTS) {
@@ -189,7 +201,7 @@ static void begin_transport(struct service *service, struct client *client,
                             const struct facts *facts, struct process *process) {
     const struct request *request = &client->request;
     struct probe *probe = &part_of(request)->probe;
-    if (probe->transport == 0) {
+    if (probe->transport == NO_TRANSPORT) {
         probe->transport = client->pid;
     }
     claim_reservation(service, request, process);
@@ -208,37 +220,23 @@ static bool may_be_refused_for_other_batch(const struct parent *parent,
            parent_has_name(parent, REFUSED_HOST, request->to.host);
 }
 
-/* Make the transitions of `verdict` for the event "host".
- * @param is_new_address  the transport's last "host" was about another address than `address` */
-static void update_verdict(struct service *service, const struct request *request,
-                           const struct facts *facts, struct transport *transport,
-                           struct parent *parent, uint64_t address, bool is_new_address) {
-    /* Exim asks again after the refusal, so the address has had no retry record to renew. */
-    if (transport->verdict == HOST_RENEWED && !is_new_address) {
-        forget_renewed_retry_record(address);
-    }
-
-    /* A refusal is final. HOST_DOUBTFUL becomes one, too: tcp:connect would have ended the doubt,
-     * so Exim has skipped that host. */
+/* Does the event "host" leave the transport refused? A refusal is final. HOST_DOUBTFUL becomes one,
+ * too: tcp:connect would have ended the doubt, so Exim has skipped that host. */
+static bool must_refuse_host(const struct transport *transport, const struct facts *facts,
+                             uint64_t address, bool is_new_address) {
     if (transport->verdict != HOST_ALLOWED || facts->is_refused) {
-        mark_host_refused(service, request, transport);
-        return;
+        return true;
     }
-    if (!is_new_address) {
-        return;
-    }
-    if (has_renewed_retry_record(address)) {
-        mark_host_refused(service, request, transport);
-        return;
-    }
+    return is_new_address && has_renewed_retry_record(address);
+}
 
-    /* Exim silently skips a host that was refused for another batch, unless the retry record has
-     * another key (retry.c:161). No request may follow, so postpone the mail already. */
-    if (may_be_refused_for_other_batch(parent, request)) {
-        transport->verdict = HOST_DOUBTFUL;
-        part_of(request)->is_postponed = true;
-        record_refused_domains(parent, request);
-    }
+/* Exim silently skips a host that was refused for another batch, unless the retry record has
+ * another key (retry.c:161). No request may follow, so postpone the mail already. */
+static void enter_doubtful(struct transport *transport, struct parent *parent,
+                           const struct request *request) {
+    transport->verdict = HOST_DOUBTFUL;
+    part_keep_from_fallback(part_of(request));
+    record_refused_domains(parent, request);
 }
 
 /* Answer the event "host", which is Exim's option retry_include_ip_address. Exim expands it:
@@ -261,7 +259,16 @@ void exim_answer_before_trying_host(struct service *service, struct client *clie
         begin_transport(service, client, facts, process);
     }
 
-    update_verdict(service, request, facts, transport, parent, address, is_new_address);
+    /* Exim asks again after the refusal, so the address has had no retry record to renew. */
+    if (transport->verdict == HOST_RENEWED && !is_new_address) {
+        forget_renewed_retry_record(address);
+    }
+
+    if (must_refuse_host(transport, facts, address, is_new_address)) {
+        mark_host_refused(service, request, transport);
+    } else if (is_new_address && may_be_refused_for_other_batch(parent, request)) {
+        enter_doubtful(transport, parent, request);
+    }
     transport->address = address;
     transport->step = TRANSPORT_CHOOSING;
 
@@ -293,6 +300,15 @@ static void end_leases(struct service *service, struct process *process) {
     (void)lease_sweep(service, &service->leases);
 }
 
+/* Turn the client's request into that for counting the message of a lease. */
+static void prepare_count_request(struct client *client, struct lease *lease) {
+    memcpy(client->lease_id, lease->id, sizeof client->lease_id);
+    client->request.id = client->lease_id;
+    client->request.recipients = line_lease_of(lease)->exim.recipients;
+    client->request.hooks = &delivery_hooks;
+    client->deadline = service_clock() + CONNECTED_WAIT_MS;
+}
+
 /* Count the message of a lease, unless that has been done, and answer the client. This can wait for
  * a rate limit.
  * @param lease  NULL: there is nothing to count */
@@ -303,11 +319,7 @@ static void count_message_and_answer(struct service *service, struct client *cli
         return;
     }
 
-    memcpy(client->lease_id, lease->id, sizeof client->lease_id);
-    client->request.id = client->lease_id;
-    client->request.recipients = line_lease_of(lease)->exim.recipients;
-    client->request.hooks = &delivery_hooks;
-    client->deadline = service_clock() + CONNECTED_WAIT_MS;
+    prepare_count_request(client, lease);
     answer_send_request(service, client);
 }
 
@@ -436,6 +448,23 @@ static void use_lease_for_connection(struct service *service, struct client *cli
     count_message_and_answer(service, client, to_count);
 }
 
+/* Give up the leases that do not fit this connection, and wait for a slot that does. */
+static void wait_for_other_slot(struct service *service, struct client *client,
+                                struct process *process, struct transport *transport) {
+    end_leases(service, process);
+    /* This compares the new host with last_host, so that is replaced only afterwards. */
+    client->request.wait_ms = next_host_begin_wait(service, client, transport);
+    remember_host(transport, &client->request);
+    acquire_slot_until_process_exit(service, client, &delivery_hooks);
+}
+
+static void acquire_for_callout(struct service *service, struct client *client,
+                                const struct facts *facts, struct process *process) {
+    end_leases(service, process);
+    client->request.wait_ms = facts->request.wait_ms; /* that of wait=, never that of burst= */
+    acquire_slot_until_process_exit(service, client, &callout_hooks);
+}
+
 /* Answer tcp:connect. A call-out, which only verifies an address, has no reservation and no states.
  * A delivery uses its lease if that fits this connection, or else waits for another slot. */
 void exim_answer_tcp_connect_event(struct service *service, struct client *client,
@@ -446,9 +475,7 @@ void exim_answer_tcp_connect_event(struct service *service, struct client *clien
 
     prepare_connection_request(request, facts, transport);
     if (facts->is_callout) {
-        end_leases(service, process);
-        request->wait_ms = facts->request.wait_ms; /* that of wait=, never that of burst= */
-        acquire_slot_until_process_exit(service, client, &callout_hooks);
+        acquire_for_callout(service, client, facts, process);
         return;
     }
     if (transport_is_refused(transport) || facts->is_refused) {
@@ -461,10 +488,7 @@ void exim_answer_tcp_connect_event(struct service *service, struct client *clien
         remember_host(transport, request);
         use_lease_for_connection(service, client, lease);
     } else {
-        end_leases(service, process);
-        request->wait_ms = next_host_begin_wait(service, client, transport); /* reads last_host */
-        remember_host(transport, request);
-        acquire_slot_until_process_exit(service, client, &delivery_hooks);
+        wait_for_other_slot(service, client, process, transport);
     }
 }
 
@@ -483,6 +507,39 @@ static void tie_lease_to_tcp_connection(struct service *service, struct lease *l
     }
 }
 
+/* Has tcp:connect come for the current host? TRANSPORT_CONNECTING is the last step. */
+static bool has_had_tcp_connect(const struct transport *transport) {
+    return transport->step >= TRANSPORT_CONNECTING;
+}
+
+/* If this transport is the probe, end that, so that the batches behind it can go ahead. Count the
+ * hosts that have greeted. */
+static void note_greeting_in_part(const struct client *client, bool is_banner) {
+    struct probe *probe = &part_of(&client->request)->probe;
+    if (probe->transport == client->pid) {
+        probe->host = NO_HOST_HASH;
+    }
+
+    struct part *part = part_of(&client->request);
+    if (is_banner) {
+        part->greetings++;
+    }
+}
+
+/* Update each record that must know that this attempt has reached its host. */
+static void note_greeting_of_attempt(struct service *service, struct client *client,
+                                     const struct facts *facts, struct transport *transport,
+                                     struct lease *lease) {
+    transport->greeted_by = transport->address;
+    attempt_note_greeting(service, client);
+    refund_note_greeting(service, client);
+
+    /* An older configuration reports no deliveries, so the greeting stands for one. */
+    if (lease != NULL && !lease_is_tied(lease) && !facts->has_outcomes) {
+        backlog_note_sent(service, &client->request);
+    }
+}
+
 /* Answer smtp:connect, which has the receiver's banner, and smtp:ehlo. */
 void exim_answer_smtp_greeting_event(struct service *service, struct client *client,
                                      const struct facts *facts, struct transport *transport) {
@@ -495,30 +552,15 @@ void exim_answer_smtp_greeting_event(struct service *service, struct client *cli
         client_append(client, "no mail waits, because slotshare-socket has just restarted\n");
         return;
     }
-    if (is_banner && transport->step < TRANSPORT_CONNECTING) {
-        /* No tcp:connect has come for this host. The banner is first only if Exim pipelines. */
+    if (is_banner && !has_had_tcp_connect(transport)) {
+        /* The banner comes first only if Exim pipelines. */
         transport->pipelines = true;
         client_append(client, "ok\n");
         return;
     }
 
-    struct probe *probe = &part_of(&client->request)->probe;
-    if (probe->transport == client->pid) { /* the batches behind the probe can go ahead */
-        probe->host = 0;
-    }
-    struct part *part = part_of(&client->request);
-    if (is_banner) {
-        part->greetings++;
-    }
-
-    transport->greeted_by = transport->address;
-    attempt_note_greeting(service, client);
-    refund_note_greeting(service, client);
-    /* An older configuration reports no deliveries, so the greeting stands for one. */
-    if (lease != NULL && !lease_is_tied(lease) && !facts->has_outcomes) {
-        backlog_note_sent(service, &client->request);
-    }
-
+    note_greeting_in_part(client, is_banner);
+    note_greeting_of_attempt(service, client, facts, transport, lease);
     tie_lease_to_tcp_connection(service, lease, client->request.ends);
     count_message_and_answer(service, client, lease);
 }
@@ -605,6 +647,13 @@ static void wait_for_further_message(struct service *service, struct client *cli
     answer_no_slot(service, client, result);
 }
 
+/* Turn the client's request into that for counting a further message. */
+static void prepare_further_request(struct client *client, const struct facts *facts) {
+    client->request.recipients = 1;
+    client->request.stage = facts->has_moved ? SLOTSHARE_COUNT_ACCEPTED : BOTH_STAGES;
+    client->deadline = service_clock() + CONNECTED_WAIT_MS;
+}
+
 /* Answer Exim's option authenticated_sender, before each MAIL FROM but the first.
  *
  * No event reports accepted recipients, so the envelope infers them from the deferred ones. Suppose
@@ -632,8 +681,6 @@ void exim_answer_further_message(struct service *service, struct client *client,
         transport->envelope.deferred = last.deferred - last.deferred_with_452;
     }
 
-    client->request.recipients = 1;
-    client->request.stage = facts->has_moved ? SLOTSHARE_COUNT_ACCEPTED : BOTH_STAGES;
-    client->deadline = service_clock() + CONNECTED_WAIT_MS;
+    prepare_further_request(client, facts);
     wait_for_further_message(service, client);
 }
