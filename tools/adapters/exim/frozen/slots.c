@@ -87,6 +87,40 @@ static struct {
     uint64_t counted_key; /* message_key of the limits that have counted it */
 } attempt;
 
+/* @return the slot that has had no connection yet; NULL: none */
+static struct slot *attempt_unconnected_slot(void) {
+    return attempt.unconnected;
+}
+
+/* Does Exim pipeline, so that the greeting's event precedes the connection? */
+static bool attempt_is_pipelining(void) {
+    return attempt.is_pipelining;
+}
+
+static unsigned attempt_recipients(void) {
+    return attempt.recipients;
+}
+
+/* @return the message_key of the limits that count the message at the greeting, or NO_KEY */
+static uint64_t attempt_due_key(void) {
+    return attempt.due_key;
+}
+
+/* @return the message_key of the limits that have counted the message, or NO_KEY */
+static uint64_t attempt_counted_key(void) {
+    return attempt.counted_key;
+}
+
+/* Was the last slot for this host? */
+static bool attempt_is_for_host(const char *host) {
+    return strcmp(attempt.host, host) == 0;
+}
+
+/* The same, but false for a host without a name. */
+static bool attempt_is_second_connection(const char *host) {
+    return host != NULL && host[0] != '\0' && attempt_is_for_host(host);
+}
+
 static bool attempt_is_acquired(void) {
     return attempt.unconnected != NULL;
 }
@@ -175,7 +209,7 @@ void slots_prepare_for_fork(void) {
 }
 
 /* Put a copy of a descriptor into the box. A child has one connection at a time. */
-static void put_descriptor_into_box(int keep) {
+static void box_put_descriptor(int keep) {
     char byte = 0;
     if (box_maker != getpid()) {
         (void)fd_passing_send(box[WRITE_END], &byte, 1, keep, MSG_DONTWAIT | MSG_NOSIGNAL);
@@ -183,7 +217,7 @@ static void put_descriptor_into_box(int keep) {
 }
 
 /* Close the copy in the box. The kernel does that if a message is read without its descriptor. */
-static void empty_box(void) {
+static void box_empty(void) {
     char byte;
     if (box_maker != getpid()) {
         (void)recv(box[READ_END], &byte, 1, MSG_DONTWAIT);
@@ -290,12 +324,12 @@ struct slotshare_connection names_for_limits(const struct settings *settings,
 
 static void release_slot(const struct settings *settings, struct slot *slot) {
     struct call call = {.held = slot->held};
-    empty_box();
+    box_empty();
     (void)call_segment_and_log_errors(settings, &call, call_release);
     (void)close(call.held.keep);
 
     free_entry(slot);
-    if (slot == attempt.unconnected) {
+    if (slot == attempt_unconnected_slot()) {
         attempt_drop_slot();
     }
 }
@@ -304,20 +338,15 @@ static void release_slot(const struct settings *settings, struct slot *slot) {
  * without it: 25 for SMTP, 587 for submission, and 2525. The last word of `ends` is the port. */
 static bool can_count_at_greeting(const char *ends) {
     const char *port = strrchr(ends, ' ');
-    if (!is_transport_process() || attempt.is_pipelining || port == NULL) {
+    if (!is_transport_process() || attempt_is_pipelining() || port == NULL) {
         return false;
     }
     return strcmp(port, " 25") == 0 || strcmp(port, " 587") == 0 || strcmp(port, " 2525") == 0;
 }
 
-/* Was the last slot of this delivery for the same host? */
-static bool is_second_connection(const char *host) {
-    return host != NULL && host[0] != '\0' && strcmp(attempt.host, host) == 0;
-}
-
 /* Return how long a request for a slot can wait, in ms.
  * @param explained  has the result of call_explain() */
-static int choose_wait_time_ms(const struct settings *settings, const struct call *explained,
+static int wait_choose_time_ms(const struct settings *settings, const struct call *explained,
                                bool is_counted) {
     /* A second connection to the same host follows a failure of TLS, or of the host's first
      * address. It waits longer, because without it the next queue run would only repeat the first.
@@ -325,7 +354,7 @@ static int choose_wait_time_ms(const struct settings *settings, const struct cal
     enum { SECOND_CONNECTION_MS = 60000 };
     enum { NO_TIMEOUT = -1 };
     const struct slotshare_explanation *why = &explained->why;
-    const bool is_second = is_second_connection(explained->connection.host);
+    const bool is_second = attempt_is_second_connection(explained->connection.host);
     const int64_t wait_ms = is_second ? SECOND_CONNECTION_MS : settings->wait_ms - waited_ms;
 
     /* For a message that is counted already, only a closed limit makes the wait futile. */
@@ -419,6 +448,34 @@ static int acquire_for_new_mail(const struct settings *settings, struct attempt_
     return wait_while_slots_turn_over(settings, take, acquire);
 }
 
+/* Call `acquire` so that it waits for at most take->call.wait_ms, and add the time to that which
+ * this process has waited.
+ * @param take  has the result of call_explain()
+ * @return as `acquire` */
+static int wait_and_acquire(const struct settings *settings, struct attempt_call *take,
+                            int (*acquire)(struct call *)) {
+    struct call *call = &take->call;
+
+    /* slotshare_leave() uses up a handle. Open the one for the release now, because the next
+     * delivery would wait for that later. */
+    slotshare *spare = NULL;
+    if (!call->why.would_admit && call->wait_ms > 0) {
+        spare = safe_call_take_spare();
+    }
+
+    const int64_t began = clock_ms();
+    int result;
+    if (settings->immediate && call->wait_ms > 0 &&
+        !attempt_is_second_connection(call->connection.host)) {
+        result = acquire_for_new_mail(settings, take, acquire);
+    } else {
+        result = call_segment_and_log_errors(settings, call, acquire);
+    }
+    waited_ms += clock_ms() - began;
+    safe_call_return_spare(spare);
+    return result;
+}
+
 /* Acquire a slot into take->call.held, and count the message with it unless it is counted, or can
  * be counted at the greeting. Note in `attempt` which of these applies.
  * @return as slotshare_acquire_for() */
@@ -437,28 +494,14 @@ static int acquire_slot_with_wait(const struct settings *settings, struct attemp
      *     neither       now, if a limit counts it     acquire both, and set counted_key
      */
     const uint64_t key = call->limits.message_key;
-    const bool is_counted = is_transport_process() && key != NO_KEY && key == attempt.counted_key;
+    const bool is_counted = is_transport_process() && key != NO_KEY && key == attempt_counted_key();
     const bool must_be_counted = key != NO_KEY && !is_counted;
     const bool counts_later = may_count_later && must_be_counted && call->limits.can_count_later;
-    call->wait_ms = choose_wait_time_ms(settings, call, is_counted);
+    call->wait_ms = wait_choose_time_ms(settings, call, is_counted);
 
-    /* slotshare_leave() uses up a handle. Open the one for the release now, because the next
-     * delivery would wait for that later. */
-    slotshare *spare = NULL;
-    if (!call->why.would_admit && call->wait_ms > 0) {
-        spare = safe_call_take_spare();
-    }
-
-    const int64_t began = clock_ms();
     int (*acquire)(struct call *) =
         counts_later || is_counted ? call_acquire_connection : call_acquire;
-    if (settings->immediate && call->wait_ms > 0 && !is_second_connection(call->connection.host)) {
-        result = acquire_for_new_mail(settings, take, acquire);
-    } else {
-        result = call_segment_and_log_errors(settings, call, acquire);
-    }
-    waited_ms += clock_ms() - began;
-    safe_call_return_spare(spare);
+    result = wait_and_acquire(settings, take, acquire);
     if (result != SLOTSHARE_OK) {
         return result;
     }
@@ -469,7 +512,7 @@ static int acquire_slot_with_wait(const struct settings *settings, struct attemp
 
 /* Can the slot of a connection that could not be opened serve this one? */
 static bool can_reuse_slot(const struct slot *slot, const char *host, const char *ends) {
-    if (slot == NULL || strcmp(attempt.host, host) != 0) {
+    if (slot == NULL || !attempt_is_for_host(host)) {
         return false;
     }
     return !attempt_is_count_due() || can_count_at_greeting(ends);
@@ -520,18 +563,18 @@ static int acquire_into_entry(const struct settings *settings,
     return SLOTSHARE_OK;
 }
 
-static void forget_reported_reply(void) {
+static void slot_forget_reported_reply(void) {
     reported_host[0] = '\0';
 }
 
 int slot_acquire(const struct settings *settings, const struct slotshare_connection *connection,
                  unsigned recipients, const char *ends) {
     const char *host = connection->host != NULL ? connection->host : "";
-    struct slot *slot = attempt.unconnected;
+    struct slot *slot = attempt_unconnected_slot();
 
-    forget_reported_reply();
+    slot_forget_reported_reply();
     if (can_reuse_slot(slot, host, ends)) {
-        empty_box();
+        box_empty();
     } else {
         /* Release the slots of connections that could not be opened. */
         slots_release_closed(settings, connection, /* closed = */ NULL);
@@ -546,7 +589,7 @@ int slot_acquire(const struct settings *settings, const struct slotshare_connect
         }
     }
 
-    put_descriptor_into_box(slot->held.keep);
+    box_put_descriptor(slot->held.keep);
     (void)snprintf(slot->remote, sizeof slot->remote, "%s", find_remote_endpoint(ends));
     attempt_enter_acquired(slot, host, recipients);
     return SLOTSHARE_OK;
@@ -576,16 +619,17 @@ static int count_message_before(const struct settings *settings, struct attempt_
 int slot_on_smtp_greeting(const struct settings *settings,
                           const struct slotshare_connection *connection) {
     enum { WAIT_MS = 5000 };
-    const struct slot *slot = attempt.unconnected;
+    const struct slot *slot = attempt_unconnected_slot();
     if (slot == NULL || !process_has_connection_to(slot->remote)) {
         attempt_note_unconnected_greeting();
         return SLOTSHARE_OK;
     }
 
-    const uint64_t due_key = attempt.due_key;
+    const uint64_t due_key = attempt_due_key();
     const int64_t end = clock_ms() + MIN(settings->wait_ms, WAIT_MS);
-    struct attempt_call counting = {
-        .call = {.connection = *connection, .held = slot->held, .recipients = attempt.recipients}};
+    struct attempt_call counting = {.call = {.connection = *connection,
+                                             .held = slot->held,
+                                             .recipients = attempt_recipients()}};
 
     attempt_enter_greeted();
     if (due_key == NO_KEY) {
@@ -602,7 +646,7 @@ int slot_on_smtp_greeting(const struct settings *settings,
 void slot_note_no_connection(const struct settings *settings,
                              const struct slotshare_connection *connection) {
     if (attempt_is_acquired()) {
-        empty_box();
+        box_empty();
     } else {
         slots_release_closed(settings, connection, /* closed = */ NULL);
     }

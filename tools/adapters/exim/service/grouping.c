@@ -354,8 +354,8 @@ static void decide_at_first_batch(struct service *service, const struct client *
     message->decision.checked_host = host;
 }
 
-/* A later batch can only end the grouping. It has no slot yet, and asks for one under its own
- * domain. */
+/* A later batch can only end the grouping. Unlike in give_up_grouping(), it has not asked for a
+ * slot yet. */
 static void decide_at_later_batch(struct service *service, const struct client *client,
                                   struct message *message) {
     const uint64_t host = exim_hash(client->request.to.host, 0);

@@ -194,7 +194,7 @@ static void answer_settings_check(struct service *service, struct client *client
 
 /* ---- events ---- */
 
-static bool is_event(const struct facts *facts, const char *name) {
+static bool facts_have_event(const struct facts *facts, const char *name) {
     return strcmp(facts->event, name) == 0;
 }
 
@@ -260,14 +260,14 @@ static void note_deferred_recipient(struct envelope *envelope, const struct requ
 static void note_failed_recipients(struct service *service, struct client *client,
                                    const struct facts *facts, struct exim_process *process,
                                    bool was_refused) {
-    if (is_event(facts, "msg:fail:delivery")) {
+    if (facts_have_event(facts, "msg:fail:delivery")) {
         refund_note_recipient(service, &client->request, MAIL_REJECTED);
     }
     if (!was_refused) {
         refund_note_failure(service, client, facts);
         attempt_note_failure(service, client, facts->event);
     }
-    if (process != NULL && is_event(facts, "msg:rcpt:host:defer")) {
+    if (process != NULL && facts_have_event(facts, "msg:rcpt:host:defer")) {
         note_deferred_recipient(&process->transport.envelope, &client->request);
     }
 }
@@ -277,7 +277,7 @@ static void note_failed_recipients(struct service *service, struct client *clien
 static void note_failure_in_part(struct service *service, struct client *client,
                                  const struct facts *facts) {
     struct part *part = part_of(&client->request);
-    if (is_event(facts, "msg:defer")) {
+    if (facts_have_event(facts, "msg:defer")) {
         report_replies_of_earlier_hosts(service, &client->request, part->greetings);
         starts_note_failure(service, client);
     }
@@ -285,8 +285,8 @@ static void note_failure_in_part(struct service *service, struct client *client,
 }
 
 /* Answer the events about a failure. Exim also raises them if one of our limits has refused. */
-static void answer_failure_event(struct service *service, struct client *client,
-                                 const struct facts *facts) {
+static void exim_answer_failure_event(struct service *service, struct client *client,
+                                      const struct facts *facts) {
     struct exim_process *process = exim_find_process(service, client->pid);
     const bool was_refused =
         facts->is_refused || (process != NULL && transport_is_refused(&process->transport));
@@ -302,7 +302,7 @@ static void answer_failure_event(struct service *service, struct client *client,
     } else {
         answer_smtp_reply_report(service, client);
     }
-    if (is_event(facts, "msg:host:defer") && !was_refused) {
+    if (facts_have_event(facts, "msg:host:defer") && !was_refused) {
         note_host_error(service, facts, process);
     }
 }
@@ -349,22 +349,22 @@ static void dispatch_delivery_event(struct service *service, struct client *clie
         return;
     }
 
-    if (is_event(facts, "routed")) {
+    if (facts_have_event(facts, "routed")) {
         retry_rule_listen(service);
         exim_answer_after_routing(service, client, facts, &process->exim->parent);
-    } else if (is_event(facts, "host")) {
+    } else if (facts_have_event(facts, "host")) {
         /* This counts as a delivery even if Exim skips the host, because it is down. */
         service->delivery_at = service_clock();
         exim_answer_before_trying_host(service, client, facts, process);
-    } else if (is_event(facts, "tcp:connect")) {
+    } else if (facts_have_event(facts, "tcp:connect")) {
         exim_answer_tcp_connect_event(service, client, facts, process);
-    } else if (is_event(facts, "further")) {
+    } else if (facts_have_event(facts, "further")) {
         exim_answer_further_message(service, client, facts, &process->exim->transport);
-    } else if (is_event(facts, "tcp:close")) {
+    } else if (facts_have_event(facts, "tcp:close")) {
         refund_note_close(service, client, facts);
         exim_handle_tcp_close_event(service, process);
         client_append(client, "ok\n");
-    } else if (is_event(facts, "smtp:connect") || is_event(facts, "smtp:ehlo")) {
+    } else if (facts_have_event(facts, "smtp:connect") || facts_have_event(facts, "smtp:ehlo")) {
         exim_answer_smtp_greeting_event(service, client, facts, &process->exim->transport);
     } else {
         client_append(client, "ok\n"); /* a later Exim can have further events */
@@ -386,7 +386,7 @@ static void answer_address_event(struct service *service, struct client *client,
 /* Let one domain stand for all that share a batch to a smarthost (grouping.h). "routed" decides
  * that, and so is noted under its own domain here, before it is answered. */
 static void apply_grouping(struct service *service, struct client *client, struct facts *facts) {
-    if (is_event(facts, "routed")) {
+    if (facts_have_event(facts, "routed")) {
         (void)starts_note_attempt(service, client, facts);
         grouping_decide(service, client, facts);
     }
@@ -399,15 +399,15 @@ static void dispatch_event(struct service *service, struct client *client,
     if (is_for_other_segment(service, facts)) {
         client_append(client, "no mail waits: give slotshare-socket the --name and --directory "
                               "that SLOTSHARE_SETTINGS has\n");
-    } else if (is_event(facts, "group")) {
+    } else if (facts_have_event(facts, "group")) {
         grouping_answer(service, client, facts);
-    } else if (is_event(facts, "check")) {
+    } else if (facts_have_event(facts, "check")) {
         answer_settings_check(service, client, invalid_word);
-    } else if (is_event(facts, "msg:delivery")) {
+    } else if (facts_have_event(facts, "msg:delivery")) {
         host_errors_note_delivery(facts);
         answer_delivered_recipient(service, client, facts);
     } else if (strncmp(facts->event, "msg:", strlen("msg:")) == 0) {
-        answer_failure_event(service, client, facts);
+        exim_answer_failure_event(service, client, facts);
     } else {
         dispatch_delivery_event(service, client, facts);
     }
@@ -421,11 +421,11 @@ void exim_answer(struct service *service, struct client *client, char *words) {
     service->server = "Exim";
 
     /* These two events are about the address's own domain. */
-    if (is_event(&facts, "address")) {
+    if (facts_have_event(&facts, "address")) {
         answer_address_event(service, client, &facts);
         return;
     }
-    if (is_event(&facts, "sort")) {
+    if (facts_have_event(&facts, "sort")) {
         grouping_answer_sort(service, client);
         return;
     }

@@ -101,8 +101,8 @@ static void record_refused_domains(struct parent *parent, const struct request *
 
 /* Refuse the transport this host and all further ones, and record the host and the domain for the
  * short retry rule. If a probe is under way, the batches behind it are postponed, too. */
-static void mark_host_refused(struct service *service, const struct request *request,
-                              struct transport *transport) {
+static void transport_refuse_host(struct service *service, const struct request *request,
+                                  struct transport *transport) {
     struct parent *parent = find_parent_delivery_process(service, request);
     struct part *part = part_of(request);
 
@@ -120,10 +120,10 @@ static void mark_host_refused(struct service *service, const struct request *req
 }
 
 /* Make the transition to HOST_RENEWED: all effects of a refusal, and then its special case. */
-static void enter_renewed(struct service *service, struct client *client,
-                          struct transport *transport) {
+static void transport_enter_renewed(struct service *service, struct client *client,
+                                    struct transport *transport) {
     part_postpone_for_lack_of_slot(&client->request);
-    mark_host_refused(service, &client->request, transport);
+    transport_refuse_host(service, &client->request, transport);
     attempt_note_refusal(service, client);
     refund_note_refusal(service, client);
     assume_renewed_retry_record(transport);
@@ -133,7 +133,7 @@ static void enter_renewed(struct service *service, struct client *client,
 static void on_slot_refused(struct service *service, struct client *client, int result) {
     struct exim_process *process = exim_find_process(service, client->pid);
     if (result_defers_mail(&client->request, result) && process != NULL) {
-        enter_renewed(service, client, &process->transport);
+        transport_enter_renewed(service, client, &process->transport);
     }
 
     if (result == SLOTSHARE_ERECIPIENTS) {
@@ -265,7 +265,7 @@ void exim_answer_before_trying_host(struct service *service, struct client *clie
     }
 
     if (must_refuse_host(transport, facts, address, is_new_address)) {
-        mark_host_refused(service, request, transport);
+        transport_refuse_host(service, request, transport);
     } else if (is_new_address && may_be_refused_for_other_batch(parent, request)) {
         enter_doubtful(transport, parent, request);
     }
@@ -358,7 +358,7 @@ static void refuse_further_host(struct service *service, struct client *client,
     const struct part *part = part_of(request);
 
     end_leases(service, process);
-    mark_host_refused(service, request, transport);
+    transport_refuse_host(service, request, transport);
     if (part->host[0] != '\0') {
         request->to.host = part->host;
     }
@@ -548,7 +548,7 @@ void exim_answer_smtp_greeting_event(struct service *service, struct client *cli
 
     /* The transport has begun under an earlier service, so its message was not counted. */
     if (is_banner && transport->step == TRANSPORT_UNKNOWN) {
-        mark_host_refused(service, &client->request, transport);
+        transport_refuse_host(service, &client->request, transport);
         client_append(client, "no mail waits, because slotshare-socket has just restarted\n");
         return;
     }
