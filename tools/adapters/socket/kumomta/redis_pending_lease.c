@@ -3,11 +3,11 @@
  * KumoMTA's requests for a lease that needs slots. A request without a free slot becomes a pending
  * lease. These are in a list, oldest first, and are tried again every TRY_MS. Each has two phases:
  *
- * 1. The client waits for its answer (`client` is set). It gets the lease, an error, or a refusal
- *    when its time is over.
- * 2. After a refusal (`client` is NULL), the service keeps trying for AGAIN_MS, so that the cluster
- *    still sees the demand. Slots that it gets are kept for the next request of the same process
- *    under the same name, which takes over the pending lease.
+ * 1. The client awaits its answer, from begin_awaiting_answer() to end_awaiting_answer(). It gets
+ * the lease, an error, or a refusal when its time is over.
+ * 2. After a refusal, begin_trying_ahead() keeps trying for AGAIN_MS, so that the cluster still
+ *    sees the demand. Slots that it gets are kept for the next request of the same process under
+ *    the same name, which takes over the pending lease. Any other answer skips this phase.
  */
 #include "tools/adapters/socket/kumomta/redis_pending_lease.h"
 
@@ -105,7 +105,7 @@ struct pending_lease {
     struct client *client; /* gets the answer; NULL: it was refused, and will ask again */
     pid_t pid;
     int64_t since;       /* when the client has asked */
-    int64_t until;       /* when its current phase ends */
+    int64_t phase_until; /* when its current phase ends */
     int64_t duration_ms; /* how long the lease lasts, in ms */
     char id[sizeof((struct lease *)0)->id];
     uint64_t segment;        /* the generation of the segment that the slots are from */
@@ -131,13 +131,46 @@ static bool another_client_may_wait(const struct service *service, pid_t pid) {
     return waiting == 0 || 2 * (waiting + 1) <= open;
 }
 
+static bool awaits_answer(const struct pending_lease *pending) {
+    return pending->client != NULL;
+}
+
+static void begin_awaiting_answer(struct service *service, struct pending_lease *pending,
+                                  struct client *client) {
+    pending->client = client;
+    pending->pid = client->pid;
+    pending->since = service_clock();
+    if (pending->since >= service->kumomta->short_wait_until) {
+        service->kumomta->wait_ms = WAIT_MS;
+    }
+    if (another_client_may_wait(service, client->pid)) {
+        pending->phase_until = pending->since + service->kumomta->wait_ms;
+    } else {
+        pending->phase_until = pending->since;
+    }
+}
+
+/* End the first phase, and with it the wait of the client, which must get its answer next. */
+static void end_awaiting_answer(struct pending_lease *pending, struct client *client) {
+    pending->client = NULL;
+    client->waits = false;
+}
+
+static void begin_trying_ahead(struct pending_lease *pending, int64_t now) {
+    pending->phase_until = now + AGAIN_MS;
+}
+
+static void let_phase_expire(struct pending_lease *pending, int64_t now) {
+    pending->phase_until = now;
+}
+
 static struct pending_lease **find_hash_chain(struct service *service, const char *name) {
     return &service->kumomta->pending_by_name[limits_hash_name(name) % NAME_HASHES];
 }
 
 /* Is this what is left of an earlier request of the same process, which was refused? */
 static bool is_refused_request(const struct pending_lease *pending, const char *name, pid_t pid) {
-    return pending->client == NULL && pending->pid == pid && strcmp(pending->name, name) == 0;
+    return !awaits_answer(pending) && pending->pid == pid && strcmp(pending->name, name) == 0;
 }
 
 static void append_to_list(struct service *service, struct pending_lease *added) {
@@ -273,7 +306,7 @@ static int try_acquire(struct service *service, struct pending_lease *pending, i
     if (slow_start_delay_lease_if_at_bound(service, pending->name, &name)) {
         return SLOTSHARE_FULL;
     }
-    if (pending->client != NULL && consume_skip_note(service, &name)) {
+    if (awaits_answer(pending) && consume_skip_note(service, &name)) {
         return NAME_IS_OUTDATED;
     }
     return ready_queue_acquire_slots(service, queue, &name, wanted, &pending->slots);
@@ -308,17 +341,16 @@ static bool should_refuse_rather_than_fail(int result) {
     return result < SLOTSHARE_OK && result != SLOTSHARE_EINVAL && !slotshare_is_full(result);
 }
 
-/* Answer the client of a pending lease. */
+/* Answer the client of a pending lease, which ends its first phase. */
 static void answer_pending_lease(struct service *service, struct pending_lease *pending,
                                  int result) {
     /* A late answer may find KumoMTA no longer waiting. It extends a lease before it connects, so a
      * lease that is granted late expires after this time unless it is extended. */
     enum { UNUSED_MS = 10000 };
     struct client *client = pending->client;
-    const bool has_waited = client->waits;
+    const bool has_waited = client->waits; /* not set during the first try */
 
-    pending->client = NULL;
-    client->waits = false;
+    end_awaiting_answer(pending, client);
 
     if (result == SLOTSHARE_OK) {
         int64_t duration_ms = pending->duration_ms;
@@ -365,8 +397,8 @@ static bool try_pending_lease(struct service *service, struct pending_lease *pen
     const int result = acquire_for_pending_lease(service, pending, wanted);
     const int64_t now = service_clock();
 
-    const bool is_decided = result != SLOTSHARE_FULL || now >= pending->until;
-    if (pending->client != NULL && is_decided) {
+    const bool is_decided = result != SLOTSHARE_FULL || now >= pending->phase_until;
+    if (awaits_answer(pending) && is_decided) {
         struct slotshare_explanation why;
         const bool mail_waits = result != SLOTSHARE_OK && result != NAME_IS_OUTDATED;
         if (mail_waits && service->kumomta->end_at == 0) {
@@ -375,10 +407,13 @@ static bool try_pending_lease(struct service *service, struct pending_lease *pen
         }
         answer_pending_lease(service, pending, result);
 
-        /* After a refusal, keep trying until KumoMTA asks again. */
-        pending->until = result == SLOTSHARE_FULL ? now + AGAIN_MS : now;
+        if (result == SLOTSHARE_FULL) {
+            begin_trying_ahead(pending, now);
+        } else {
+            let_phase_expire(pending, now);
+        }
     }
-    return now < pending->until;
+    return now < pending->phase_until;
 }
 
 /* Try the pending leases, oldest first, and forget those that are over. */
@@ -388,11 +423,12 @@ static void try_all_pending_leases(struct service *service, int64_t now) {
 
     while (pending != NULL) {
         bool is_tried = true;
-        if (pending->client == NULL) {
+        if (!awaits_answer(pending)) {
             is_tried = refused_count < REFUSED_MAX;
             refused_count++;
         }
-        const bool stays = is_tried ? try_pending_lease(service, pending) : now < pending->until;
+        const bool stays =
+            is_tried ? try_pending_lease(service, pending) : now < pending->phase_until;
 
         struct pending_lease *newer = pending->newer;
         if (!stays) {
@@ -456,7 +492,7 @@ bool redis_drain_before_exit(struct service *service) {
         service->try_at = 0;
         for (struct pending_lease *pending = service->kumomta->pending_leases; pending != NULL;
              pending = pending->newer) {
-            pending->until = now;
+            let_phase_expire(pending, now);
         }
     }
 
@@ -471,22 +507,12 @@ void pending_lease_acquire(struct service *service, struct client *client, const
         return;
     }
 
-    pending->client = client;
-    pending->pid = client->pid;
-    pending->since = service_clock();
-    if (pending->since >= service->kumomta->short_wait_until) {
-        service->kumomta->wait_ms = WAIT_MS;
-    }
-    if (another_client_may_wait(service, client->pid)) {
-        pending->until = pending->since + service->kumomta->wait_ms;
-    } else {
-        pending->until = pending->since;
-    }
+    begin_awaiting_answer(service, pending, client);
     pending->duration_ms = duration_ms;
     memcpy(pending->id, id, sizeof pending->id);
 
     if (try_pending_lease(service, pending)) {
-        client->waits = pending->client != NULL;
+        client->waits = awaits_answer(pending);
     } else {
         forget_pending_lease(service, pending);
     }

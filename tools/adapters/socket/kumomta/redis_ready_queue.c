@@ -10,10 +10,17 @@
  *   others with a limit whose mail the queue can still contain.
  * - A domain's mail has left a queue once its `entered_by` is not after the queue's
  *   `drained_up_to`.
- * - Slots record the queue's `version`. They are stale when that has changed.
+ * - Slots record the queue's `version`, and are stale when that has changed. It changes when a
+ *   counted domain is added, and when a flush begins or ends. It stays when a counted domain is
+ *   dropped, and when the own domain changes, which affects only slots that are acquired later.
  *
- * A flush takes a queue from FLOWING, directly or by way of FLUSH_DUE, to FLUSHING, and back when
- * its last connection has ended.
+ *     from                to         by                 when
+ *     (a new queue)       FLUSH_DUE  find_or_add_queue  it can contain unknown mail; else FLOWING
+ *     FLOWING             FLUSH_DUE  plan_flush         a closed domain blocks another one
+ *     FLUSH_DUE           FLUSHING   begin_flush        the next message is checked
+ *     FLOWING             FLUSHING   begin_flush        stale connections can exceed a limit
+ *     FLUSHING            FLOWING    finish_flush       its last connection has ended
+ *     any                 FLOWING    set_can_flush      its lease names no idle_timeout
  */
 #include "tools/adapters/socket/kumomta/redis_ready_queue.h"
 
@@ -29,7 +36,7 @@ enum {
     COUNTED_MAX = 32,     /* counted domains of one queue */
     DOMAINS_MAX = 200000, /* remembered domains of all sites together */
     KEEP_MS = 600000,     /* least time for which a domain is remembered after its last mail */
-    TICK_MS = 1000,       /* least time between two updates of a domain, or checks of a queue */
+    TICK_MS = 1000,       /* least time between two updates of a domain, or reviews of a queue */
     ENTER_MS = 2000,      /* announced mail is in its queue by then; the module caches for 1 s */
     NOTICE_MS = 3000,     /* the Lua module notices a new service within this time */
     EXHAUSTED_MS = 60000, /* a domain whose rate limit is exhausted for longer counts as closed */
@@ -60,6 +67,8 @@ enum flush_state {
     FLUSHING   /* the queue was flushed, but its connections can still hold messages */
 };
 
+enum { REVIEW_AT_ONCE = 0 };
+
 /* Times are in ms of service_clock(). */
 struct ready_queue {
     struct ready_queue *next; /* of the same site */
@@ -73,17 +82,16 @@ struct ready_queue {
 
     struct site_domain *counted; /* other domains with limits whose mail it can contain */
     bool has_uncounted;          /* such a domain was left out, because of COUNTED_MAX */
-    uint64_t version;            /* changes when existing slots no longer cover all its domains */
+    uint64_t version;            /* slots that were acquired for another version are stale */
 
-    /* The site's domains up to this serial have been examined for limits, with these generations.
-     */
+    /* Under these generations, the site's domains up to this serial were examined for limits. */
     uint64_t examined_serial;
     uint64_t limits_generation, segment_generation;
 
     int64_t drained_up_to; /* all messages that had entered by this time have left */
     int64_t active_until;  /* without a request until then, it counts as idle */
     int64_t flushed_at;    /* when its last flush began */
-    int64_t checked_at;    /* when its domains were last checked; 0: check at once */
+    int64_t reviewed_at;   /* the last review_domains(), or REVIEW_AT_ONCE */
     int64_t sent_since;    /* when `sent_count` was last 0 */
     int64_t sent_count;    /* messages that have left it since then */
 };
@@ -91,6 +99,55 @@ struct ready_queue {
 /* Let the next count_newly_limited_domains() examine all domains of the site. */
 static void reset_examined_domains(struct ready_queue *queue) {
     queue->examined_serial = 0;
+}
+
+static void make_slots_stale(struct service *service, struct ready_queue *queue) {
+    queue->version = ++service->last_id;
+}
+
+/* ---- the changes of a queue's state ---- */
+
+static void note_drained_up_to(struct ready_queue *queue, int64_t when) {
+    queue->drained_up_to = MAX(when, queue->drained_up_to);
+}
+
+static bool has_own_domain(const struct ready_queue *queue) {
+    return queue->domain[0] != '\0';
+}
+
+/* An examination skips the own domain, so the previous one has yet to be examined. */
+static void set_own_domain(struct ready_queue *queue, const char *domain) {
+    (void)snprintf(queue->domain, sizeof queue->domain, "%s", domain);
+    reset_examined_domains(queue);
+}
+
+/* Let the next adopt_domain_of_lease() choose the own domain. */
+static void clear_own_domain(struct ready_queue *queue) {
+    queue->domain[0] = '\0';
+}
+
+static void set_can_flush(struct ready_queue *queue, bool can_flush) {
+    queue->can_flush = can_flush;
+    if (!queue->can_flush) {
+        queue->state = FLOWING;
+    }
+}
+
+static void plan_flush(struct ready_queue *queue) {
+    queue->state = FLUSH_DUE;
+}
+
+static void begin_flush(struct service *service, struct ready_queue *queue) {
+    queue->state = FLUSHING;
+    queue->flushed_at = service_clock();
+    make_slots_stale(service, queue);
+}
+
+static void finish_flush(struct service *service, struct ready_queue *queue) {
+    note_drained_up_to(queue, queue->flushed_at);
+    queue->state = FLOWING;
+    make_slots_stale(service, queue);
+    queue->reviewed_at = REVIEW_AT_ONCE;
 }
 
 /* ---- the domains of a site ---- */
@@ -102,7 +159,8 @@ static int compare_names(const void *a, const void *b) {
 
 /* Return the entry of a site in the table of names, with entry->site set.
  * @return NULL: the name is empty, the table is full, or out of memory */
-static struct name_entry *find_or_add_site_entry(struct service *service, const char *site_name) {
+static struct name_entry *site_domains_find_or_add_entry(struct service *service,
+                                                         const char *site_name) {
     static const char prefix[] = INTERNAL_NAME_PREFIX "site ";
     char entry_name[NAME_LENGTH_MAX + 1];
     if (site_name == NULL || site_name[0] == '\0') {
@@ -149,7 +207,7 @@ static void link_as_newest_domain(struct site *site, struct mail_domain *domain)
     site->newest = domain;
 }
 
-static void forget_oldest_domain(struct service *service, struct site *site) {
+static void site_domains_forget_oldest(struct service *service, struct site *site) {
     struct mail_domain *domain = site->oldest;
 
     site->oldest = domain->newer;
@@ -172,7 +230,7 @@ static struct mail_domain *add_domain(struct service *service, struct site *site
             service, INTERNAL_NAME_PREFIX "domains",
             "KumoMTA has mail for more than 200,000 domains, so the oldest are forgotten: a "
             "limit that you add for one of them misses the mail that is in a ready queue");
-        forget_oldest_domain(service, site);
+        site_domains_forget_oldest(service, site);
     }
 
     struct mail_domain *domain = calloc(1, sizeof *domain + strlen(name) + 1);
@@ -191,8 +249,8 @@ static struct mail_domain *add_domain(struct service *service, struct site *site
 
 /* Note that mail of a domain enters a queue within `within_ms`. Unless that was known already,
  * the domain becomes the site's newest, so that each queue examines it again. */
-static void record_mail_for_domain(struct service *service, struct site *site, const char *name,
-                                   int64_t within_ms) {
+static void site_domains_record_mail(struct service *service, struct site *site, const char *name,
+                                     int64_t within_ms) {
     if (name == NULL || strlen(name) >= HOST_BYTES) {
         return;
     }
@@ -264,16 +322,16 @@ static const struct mail_domain *find_newest_open_domain(slotshare *handle,
 
 void ready_queue_note_domain(struct service *service, const char *site, const char *domain) {
     enum { MEMOIZED_MS = 10000 }; /* the Lua module does not repeat the request for so long */
-    const struct name_entry *entry = find_or_add_site_entry(service, site);
+    const struct name_entry *entry = site_domains_find_or_add_entry(service, site);
     if (entry != NULL) {
-        record_mail_for_domain(service, entry->site, domain, MEMOIZED_MS + ENTER_MS);
+        site_domains_record_mail(service, entry->site, domain, MEMOIZED_MS + ENTER_MS);
     }
 }
 
 /* The mail of a closed domain is kept out only if the site has an open domain, too. Otherwise it
  * blocks nothing, and waits in the ready queue, where it costs nothing. */
 bool ready_queue_try_admit_mail(struct service *service, const char *site, const char *domain) {
-    const struct name_entry *entry = find_or_add_site_entry(service, site);
+    const struct name_entry *entry = site_domains_find_or_add_entry(service, site);
     slotshare *handle = service->segment.handle;
     if (entry == NULL) {
         return true;
@@ -285,7 +343,7 @@ bool ready_queue_try_admit_mail(struct service *service, const char *site, const
         return false;
     }
 
-    record_mail_for_domain(service, entry->site, domain, ENTER_MS);
+    site_domains_record_mail(service, entry->site, domain, ENTER_MS);
     return true;
 }
 
@@ -320,8 +378,34 @@ static void search_counted_domains(struct ready_queue *queue, const struct mail_
     }
 }
 
-/* If a domain has a limit, add it to the counted domains of a queue, or update it there. A full
- * list keeps the domains with the lowest limits.
+/* Has the search passed a full list without finding its domain? */
+static bool found_list_full(const struct counted_search *search) {
+    return search->passed == COUNTED_MAX;
+}
+
+/* Add a domain that a search has not found. In a full list, it displaces the domain with the
+ * highest limit, if its own is lower. @return NULL: it was not added */
+static struct site_domain *add_counted_domain(struct service *service, struct ready_queue *queue,
+                                              const struct counted_search *search,
+                                              const struct mail_domain *mail, int limit) {
+    if (search->passed >= COUNTED_MAX && limit >= (*search->highest_link)->limit) {
+        return NULL;
+    }
+    struct site_domain *added = calloc(1, sizeof *added + strlen(mail->name) + 1);
+    if (added == NULL) {
+        return NULL;
+    }
+
+    memcpy(added->name, mail->name, strlen(mail->name));
+    *search->link = added;
+    make_slots_stale(service, queue);
+    if (found_list_full(search)) {
+        stop_counting_domain(search->highest_link);
+    }
+    return added;
+}
+
+/* If a domain has a limit, add it to the counted domains of a queue, or update it there.
  * @param hosts  the hosts of the site, as site_acquire() takes them */
 static void count_domain_if_limited(struct service *service, struct ready_queue *queue,
                                     const char *hosts, const struct mail_domain *mail) {
@@ -339,25 +423,15 @@ static void count_domain_if_limited(struct service *service, struct ready_queue 
     struct counted_search search;
     search_counted_domains(queue, mail, &search);
     struct site_domain *counted = *search.link;
-    if (search.passed == COUNTED_MAX) {
+    if (found_list_full(&search)) {
         queue->has_uncounted = true;
     }
 
     if (counted == NULL) {
-        if (search.passed >= COUNTED_MAX && limit >= (*search.highest_link)->limit) {
-            return;
-        }
-        counted = calloc(1, sizeof *counted + strlen(mail->name) + 1);
-        if (counted == NULL) {
-            return;
-        }
-
-        memcpy(counted->name, mail->name, strlen(mail->name));
-        *search.link = counted;
-        queue->version = ++service->last_id;
-        if (search.passed == COUNTED_MAX) {
-            stop_counting_domain(search.highest_link);
-        }
+        counted = add_counted_domain(service, queue, &search, mail, limit);
+    }
+    if (counted == NULL) {
+        return;
     }
 
     counted->limit = limit;
@@ -425,7 +499,8 @@ static bool any_counted_domain_is_closed(slotshare *handle, const struct site *s
     return false;
 }
 
-/* Plan a flush if a closed domain blocks the mail of another one. */
+/* Plan a flush if a closed domain blocks the mail of an open one. If the closed one is the queue's
+ * own, the open one replaces it. */
 static void plan_flush_if_closed_domain_blocks(slotshare *handle, struct ready_queue *queue) {
     const struct site *site = queue->site;
     if (!queue->can_flush || !site->is_announced || queue->state == FLUSHING) {
@@ -442,13 +517,9 @@ static void plan_flush_if_closed_domain_blocks(slotshare *handle, struct ready_q
         return; /* no other mail is in the queue */
     }
 
-    queue->state = FLUSH_DUE;
-
-    /* The open domain replaces the queue's own. The closed one must then be examined like any
-     * other domain of the site. */
+    plan_flush(queue);
     if (is_own_closed) {
-        (void)snprintf(queue->domain, sizeof queue->domain, "%s", open->name);
-        reset_examined_domains(queue);
+        set_own_domain(queue, open->name);
     }
 }
 
@@ -460,7 +531,7 @@ static void warn_if_domain_blocks_others(struct name_entry *site_entry,
         other = other->next;
     }
 
-    if (other != NULL && queue->domain[0] != '\0' && service_clock() >= site_entry->quiet_until) {
+    if (other != NULL && has_own_domain(queue) && service_clock() >= site_entry->quiet_until) {
         site_entry->quiet_until = service_clock() + KEEP_MS;
         service_log(
             "%s and %s have the same MX hosts, and KumoMTA sends their mail through the same "
@@ -485,10 +556,16 @@ static struct name_entry *find_kumod_start_entry(struct service *service, pid_t 
     return *names_find_link(service, name);
 }
 
+/* The sweep of names keeps every entry until its `quiet_until`. A note logs nothing, so that is its
+ * lifetime. */
+static void keep_note_until(struct name_entry *note, int64_t until) {
+    note->quiet_until = until;
+}
+
 void ready_queue_note_kumod_start(struct service *service, pid_t pid) {
     struct name_entry *start = find_kumod_start_entry(service, pid, /* add = */ true);
     if (start != NULL) {
-        start->quiet_until = service->started_at + RESTART_MS; /* keeps the note until then */
+        keep_note_until(start, service->started_at + RESTART_MS);
     }
 }
 
@@ -561,34 +638,49 @@ static int count_stale_connections(const struct ready_queue *queue, const struct
     return count;
 }
 
-static void note_drained_up_to(struct ready_queue *queue, int64_t when) {
-    queue->drained_up_to = MAX(when, queue->drained_up_to);
-}
-
 /* Give the connections of a queue the domain that its lease names. A queue that can be flushed, and
  * whose mail is announced, keeps its domain: only plan_flush_if_closed_domain_blocks() changes
  * that. */
 static void adopt_domain_of_lease(struct ready_queue *queue, const struct lease_name *name) {
-    if (queue->domain[0] != '\0' && queue->can_flush && queue->site->is_announced) {
+    if (has_own_domain(queue) && queue->can_flush && queue->site->is_announced) {
         return;
     }
 
     const char *domain = name->to.domain != NULL ? name->to.domain : "";
     if (strncmp(queue->domain, domain, sizeof queue->domain - 1) != 0) {
-        (void)snprintf(queue->domain, sizeof queue->domain, "%s", domain);
-        reset_examined_domains(queue);
+        set_own_domain(queue, domain);
+    }
+}
+
+/* A queue that has been silent is probably empty. But other limits of KumoMTA can stop it, too,
+ * so only mail that is older than KEEP_MS is taken to be gone. */
+static void reset_if_idle(struct ready_queue *queue, const struct lease *leases, int64_t now) {
+    if (now > queue->active_until && count_connections(queue, leases) == 0) {
+        note_drained_up_to(queue, now - KEEP_MS);
+        clear_own_domain(queue);
     }
 }
 
 /* A flush is complete when the last connection has ended, because each can hold messages. */
-static void finish_flush_if_complete(struct service *service, struct ready_queue *queue,
-                                     const struct lease *leases) {
-    if (queue->state == FLUSHING && count_connections(queue, leases) == 0) {
-        note_drained_up_to(queue, queue->flushed_at);
-        queue->state = FLOWING;
-        queue->version = ++service->last_id;
-        queue->checked_at = 0;
-    }
+static bool flush_is_complete(const struct ready_queue *queue, const struct lease *leases) {
+    return queue->state == FLUSHING && count_connections(queue, leases) == 0;
+}
+
+static bool review_is_due(const struct ready_queue *queue, int64_t now) {
+    return queue->reviewed_at == REVIEW_AT_ONCE || now >= queue->reviewed_at + TICK_MS;
+}
+
+/* Drop the domains whose mail has left, and act on those that block others. The counted domains
+ * must be up to date before the call, and are so after it. */
+static void review_domains(struct service *service, slotshare *handle,
+                           struct name_entry *site_entry, struct ready_queue *queue,
+                           const struct lease_name *name) {
+    prune_domains(handle, queue);
+    plan_flush_if_closed_domain_blocks(handle, queue);
+
+    /* The first step can make room for a domain, and the second can replace the own domain. */
+    count_newly_limited_domains(service, queue, name);
+    warn_if_domain_blocks_others(site_entry, queue);
 }
 
 struct ready_queue *ready_queue_find_and_update(struct service *service, pid_t pid,
@@ -596,7 +688,7 @@ struct ready_queue *ready_queue_find_and_update(struct service *service, pid_t p
                                                 const struct lease *leases, int64_t silent_ms) {
     const int64_t now = service_clock();
     slotshare *handle = service->segment.handle;
-    struct name_entry *site_entry = find_or_add_site_entry(service, name->site);
+    struct name_entry *site_entry = site_domains_find_or_add_entry(service, name->site);
     if (site_entry == NULL) {
         return NULL;
     }
@@ -605,33 +697,23 @@ struct ready_queue *ready_queue_find_and_update(struct service *service, pid_t p
         return NULL;
     }
 
-    queue->can_flush = name->idle_s > 0;
-    if (!queue->can_flush) {
-        queue->state = FLOWING;
-    }
+    set_can_flush(queue, name->idle_s > 0);
     queue->capacity = name->capacity;
-
-    /* A queue that has been silent is probably empty. But other limits of KumoMTA can stop it, too,
-     * so only mail that is older than KEEP_MS is taken to be gone. */
-    if (now > queue->active_until && count_connections(queue, leases) == 0) {
-        note_drained_up_to(queue, now - KEEP_MS);
-        queue->domain[0] = '\0';
-    }
+    reset_if_idle(queue, leases, now);
     queue->active_until = now + silent_ms;
 
     adopt_domain_of_lease(queue, name);
-    finish_flush_if_complete(service, queue, leases);
+    if (flush_is_complete(queue, leases)) {
+        finish_flush(service, queue);
+    }
     if (handle == NULL) {
         return queue;
     }
 
     count_newly_limited_domains(service, queue, name);
-    if (queue->checked_at == 0 || now >= queue->checked_at + TICK_MS) {
-        queue->checked_at = now;
-        prune_domains(handle, queue);
-        plan_flush_if_closed_domain_blocks(handle, queue);
-        count_newly_limited_domains(service, queue, name); /* both can have asked for a new pass */
-        warn_if_domain_blocks_others(site_entry, queue);
+    if (review_is_due(queue, now)) {
+        queue->reviewed_at = now;
+        review_domains(service, handle, site_entry, queue, name);
     }
     return queue;
 }
@@ -652,7 +734,7 @@ int ready_queue_acquire_slots(struct service *service, const struct ready_queue 
         return SLOTSHARE_FULL;
     }
 
-    to.domain = queue->domain[0] != '\0' ? queue->domain : NULL;
+    to.domain = has_own_domain(queue) ? queue->domain : NULL;
     out->domains = queue->version;
 
     /* A connection that flushes the queue carries no mail. */
@@ -691,13 +773,12 @@ bool ready_queue_flush_if_due(struct service *service, struct ready_queue *queue
 
     const bool exceeds_limit = stale_connections_may_exceed_limit(queue, leases);
     if (queue->state == FLUSH_DUE || (queue->state == FLOWING && exceeds_limit)) {
-        queue->state = FLUSHING;
-        queue->flushed_at = service_clock();
-        queue->version = ++service->last_id;
+        begin_flush(service, queue);
     }
     return queue->state == FLUSHING;
 }
 
+/* If this replaces the own domain, the next ready_queue_find_and_update() examines the old one. */
 bool ready_queue_flush_if_due_after_refusal(struct service *service, struct ready_queue *queue,
                                             const struct lease *leases) {
     if (queue != NULL && service->segment.handle != NULL) {
@@ -756,7 +837,7 @@ void ready_queue_expire_old_entries(struct service *service, struct name_entry *
     }
 
     while (site->oldest != NULL && site->oldest->entered_by <= forget_up_to) {
-        forget_oldest_domain(service, site);
+        site_domains_forget_oldest(service, site);
     }
 
     if (site->queues == NULL && site->oldest == NULL) {
