@@ -1,7 +1,17 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Decide when the message of a request is counted by the rate limits, and count it. The choices are
- * in enum counting (client.h): with its slot, apart from it, or later by "send".
+ * Decide when the message of a request is counted by the rate limits, and count it. The first line
+ * that applies decides (enum counting is in client.h):
+ *
+ *     no attempt                                  COUNT_NOW with a message, else COUNT_NEVER
+ *     limits unknown, or none for messages        COUNT_NOW
+ *     the same limits have counted it before      COUNT_NEVER
+ *     the limits cannot count it later            with the slot
+ *     reservations leave no capacity              COUNT_BLOCKED
+ *     the request has the flag "sends"            with the slot
+ *     otherwise                                   COUNT_LATER
+ *
+ * "With the slot" is COUNT_NOW if the quotas count with the attempt, and otherwise COUNT_APART.
  *
  * A *quota* is a rate limit with a window of more than a minute. A message can be counted in two
  * *stages*: the attempt counts in the shorter rate limits, and the recipients that the receiver has
@@ -94,6 +104,22 @@ static void set_cost_of_attempt(struct service *service, struct client *client,
     }
 }
 
+/* Choose for an attempt whose cost and limits set_cost_of_attempt() has settled. */
+static enum counting choose_for_priced_attempt(const struct client *client) {
+    const struct request *request = &client->request;
+    const struct limits_view *limits = &client->limits;
+    const unsigned recipients = client->cost.recipients;
+    const enum counting with_slot =
+        client->cost.quotas == QUOTAS_WITH_ATTEMPT ? COUNT_NOW : COUNT_APART;
+    if (!limits->can_count_later) {
+        return with_slot;
+    }
+    if (booking_find_exhausted_limit(NULL, limits, recipients) != NULL) {
+        return COUNT_BLOCKED;
+    }
+    return request->sends ? with_slot : COUNT_LATER;
+}
+
 enum counting choose_when_to_count_message(struct service *service, struct client *client,
                                            struct slotshare_connection to) {
     const struct request *request = &client->request;
@@ -116,16 +142,7 @@ enum counting choose_when_to_count_message(struct service *service, struct clien
     }
 
     set_cost_of_attempt(service, client, to);
-    const unsigned recipients = client->cost.recipients;
-    const enum counting with_slot =
-        client->cost.quotas == QUOTAS_WITH_ATTEMPT ? COUNT_NOW : COUNT_APART;
-    if (!limits->can_count_later) {
-        return with_slot;
-    }
-    if (booking_find_exhausted_limit(NULL, limits, recipients) != NULL) {
-        return COUNT_BLOCKED;
-    }
-    return request->sends ? with_slot : COUNT_LATER;
+    return choose_for_priced_attempt(client);
 }
 
 void note_message_counted(struct service *service, const struct client *client) {
@@ -173,14 +190,21 @@ bool attempt_awaits_rate(struct service *service, const struct client *client,
     return false;
 }
 
+/* Return a flag of enum slotshare_counting, or BOTH_STAGES. If the quotas count at another time,
+ * only the attempt is left. */
+static int64_t stage_to_count(const struct client *client) {
+    return client->cost.quotas == QUOTAS_WITH_ATTEMPT ? client->request.stage
+                                                      : SLOTSHARE_COUNT_ATTEMPT;
+}
+
 int count_message_of_lease(struct service *service, const struct client *client,
                            struct lease *lease, uint64_t *retry_ms) {
     slotshare *handle = service->segment.handle;
     const struct request *request = &client->request;
     const unsigned recipients = client->cost.recipients;
-    const int64_t stage =
-        client->cost.quotas == QUOTAS_WITH_ATTEMPT ? request->stage : SLOTSHARE_COUNT_ATTEMPT;
+    const int64_t stage = stage_to_count(client);
 
+    /* The lease remembers the sender of its last message. Empty means the lease's own. */
     char *last_identity = line_lease_of(lease)->last_identity;
     last_identity[0] = '\0';
     if (request->sender == NULL && stage == BOTH_STAGES) {

@@ -2,14 +2,24 @@
 /*
  * The requests of the line protocol that a limit can refuse: "look" (is a slot available?), "take"
  * (give me one) and "send" (count a message in its connection). A request that cannot succeed at
- * once can wait until its deadline, in one of two ways:
+ * once can wait until its deadline. The state of its client is then one of these:
  *
- * - in the library's queue for a slot, which ends with finish_waiting_request();
- * - by polling, where retry_waiting_requests() calls client->resume every POLL_MS.
+ *     state    waits  polls  begins with             ends with
+ *     queued   yes    no     begin_queued_wait       finish_waiting_request, for the library
+ *     polling  yes    yes    schedule_request_retry  retry_waiting_requests, which calls `resume`
  *
- * A mail server whose request is refused may go on to a backup host. To prevent that, each refusal
- * is remembered by message, recipient and host. The mail then "awaits" that host, and gets no slot
- * for another one. The request "waits" asks about these refusals.
+ * Both end through end_wait(). answer_take_slot() can then run again for the same request. It
+ * keeps client->request and client->deadline, and computes `counting`, `cost` and `limits` again.
+ * Only a queued wait sets client->counter and client->takes. The counter stays until
+ * dispatch_line_request() clears it for the next request.
+ *
+ * client->counting says how "take" treats the message:
+ *
+ *     COUNT_NEVER    acquire the slot
+ *     COUNT_NOW      acquire the slot and count the message, in one call
+ *     COUNT_LATER    acquire the slot, and reserve capacity until "send"
+ *     COUNT_APART    poll while a short rate limit is full; acquire the slot; count; answer
+ *     COUNT_BLOCKED  poll without a slot, and choose again
  */
 #include "tools/adapters/socket/line/take.h"
 
@@ -52,6 +62,11 @@ bool schedule_request_retry(struct service *service, struct client *client,
     return client->polls;
 }
 
+static void end_wait(struct client *client) {
+    client->polls = false;
+    client->waits = false;
+}
+
 /* ---- refusals ---- */
 
 /* Find the refusal after which this recipient's mail waits for a slot. NULL: none. */
@@ -78,6 +93,49 @@ static void store_refusal(struct service *service, const struct request *request
     enum { REFUSED_S = 60, ATTEMPT_REFUSED_S = 24 * 60 * 60 };
     refused_hosts_record(&service->refused, request->message, request->recipient, request->to.host,
                          request->attempt ? ATTEMPT_REFUSED_S : REFUSED_S);
+}
+
+/* Remember a refusal of "send" for as long as that of an attempt. The request is marked as an
+ * attempt for that, so it must get its final answer next. */
+static void store_refusal_as_attempt(struct service *service, struct request *request) {
+    request->attempt = true;
+    store_refusal(service, request);
+}
+
+/* Let the recipient's mail go on to the next host if the awaited one is down. Unlike an expired
+ * refusal, this one still applies to the message's other recipients.
+ * @param awaited  from find_awaited_host(); can be NULL */
+static void stop_awaiting_host(struct refusal *awaited, const struct request *request) {
+    if (awaited != NULL && !request->equal) {
+        awaited->recipient = 0;
+    }
+}
+
+/* Let all refusals of the request's message expire. */
+static void forget_refusals_of_message(struct service *service, const struct request *request) {
+    struct refusal *refusal = NULL;
+    while ((refusal = refused_hosts_next(&service->refused, request->message, refusal)) != NULL) {
+        refusal->until = 0;
+    }
+}
+
+/* Answer "waits". A client can skip a host that was refused for another recipient, so that is a
+ * refusal for this one, too. */
+void answer_whether_recipient_waits(struct service *service, struct client *client) {
+    const struct request *request = &client->request;
+    bool waits = find_awaited_host(service, request) != NULL;
+
+    /* Search the refusals of the message for this host. `refusal` stays NULL without a match. */
+    struct refusal *refusal = NULL;
+    while (!waits && request->recipient != NULL &&
+           (refusal = refused_hosts_next(&service->refused, request->message, refusal)) != NULL) {
+        waits = strcasecmp(refusal->host, empty_if_null(request->to.host)) == 0;
+    }
+
+    if (refusal != NULL) {
+        store_refusal(service, request);
+    }
+    client_append(client, waits ? "yes\n" : "no\n");
 }
 
 /* ---- answers ---- */
@@ -111,6 +169,11 @@ static void answer_limit_is_full(struct service *service, struct client *client,
     }
 }
 
+/* A polling client counts only if its request was queued for this counter before. */
+static bool waits_for_counter(const struct client *client, const char *counter) {
+    return client->waits && strcmp(client->counter, counter) == 0;
+}
+
 /* Return how many wait for the limit that refuses: by the library's count, or by that of this
  * service's clients if that is higher. */
 static int count_clients_waiting_for_limit(const struct service *service,
@@ -119,7 +182,7 @@ static int count_clients_waiting_for_limit(const struct service *service,
     int count = 0;
 
     for (const struct client *client = service->clients; client != NULL; client = client->next) {
-        if (client->waits && strcmp(client->counter, limit->counter) == 0) {
+        if (waits_for_counter(client, limit->counter)) {
             count++;
         }
     }
@@ -134,7 +197,7 @@ static int count_waiters_with_same_turn(const struct service *service,
     int count = 0;
 
     for (const struct client *client = service->clients; client != NULL; client = client->next) {
-        if (!client->waits || strcmp(client->counter, counter) != 0) {
+        if (!waits_for_counter(client, counter)) {
             continue;
         }
 
@@ -150,6 +213,11 @@ static int count_waiters_with_same_turn(const struct service *service,
     return count;
 }
 
+/* Only the requests that the service makes up for Exim have hooks. */
+static bool is_new_mail_of_exim(const struct request *request) {
+    return request->burst && request->hooks != NULL;
+}
+
 /* Do at least as many clients wait for the refusing limit as this request tolerates? Only mail
  * that waits gets its turn, so a campaign in Exim must leave room for the new mail of others. That
  * mail tolerates twice as many while few waiters have the same turn. */
@@ -161,8 +229,7 @@ static bool has_too_many_waiters(const struct service *service, const struct req
         max_waiters = max_waiters_for_new_mail(limit, request->waiters);
     }
 
-    const bool is_new_mail_of_exim = request->burst && request->hooks != NULL;
-    if (is_new_mail_of_exim &&
+    if (is_new_mail_of_exim(request) &&
         count_waiters_with_same_turn(service, request, limit->counter) < request->waiters) {
         max_waiters *= 2;
     }
@@ -203,14 +270,6 @@ int check_any_host_has_slot(struct service *service, struct client *client) {
         to.host = strtok_r(NULL, ",", &rest);
     } while (result == SLOTSHARE_FULL && to.host != NULL);
     return result;
-}
-
-/* Let all refusals of the request's message expire. */
-static void forget_refusals_of_message(struct service *service, const struct request *request) {
-    struct refusal *refusal = NULL;
-    while ((refusal = refused_hosts_next(&service->refused, request->message, refusal)) != NULL) {
-        refusal->until = 0;
-    }
 }
 
 /* Answer "look": is a slot available for any of the hosts? This begins a new attempt, so earlier
@@ -368,7 +427,7 @@ static void count_and_answer_with_lease(struct service *service, struct client *
 
     const int result = count_message_of_lease(service, client, lease, &retry_ms);
     if (result == SLOTSHARE_OK) {
-        lease->until = INT64_MAX; /* undo the expiry that grant_lease() has set */
+        lease->until = INT64_MAX; /* undo the expiry that begin_count_apart() has set */
         answer_with_lease(service, client, lease);
         return;
     }
@@ -385,6 +444,15 @@ void close_receipt(struct lease *lease) {
     receipt_close(&line_lease_of(lease)->receipt);
 }
 
+/* The count may have to poll, and the lease can end meanwhile. So the request gets the lease's id,
+ * by which each try finds it again. */
+static void begin_count_apart(struct service *service, struct client *client, struct lease *lease) {
+    memcpy(client->lease_id, lease->id, sizeof client->lease_id);
+    client->request.id = client->lease_id;
+    lease->until = client->deadline + GRACE_MS; /* in case the client gives up */
+    count_and_answer_with_lease(service, client);
+}
+
 /* Make a lease for an acquired slot, and answer the client. Release the slot if that fails. */
 static void grant_lease(struct service *service, struct client *client, slotshare_slot slot) {
     static const struct lease_kind kind = {.size = sizeof(struct line_lease),
@@ -394,11 +462,7 @@ static void grant_lease(struct service *service, struct client *client, slotshar
     struct refusal *awaited = find_awaited_host(service, &client->request);
     struct lease *lease =
         lease_add(service, &service->leases, &kind, client, client->request.until_exit != 0);
-    if (awaited != NULL && !client->request.equal) {
-        /* The mail no longer awaits this host, so that the next one can get it if this one is down.
-         */
-        awaited->recipient = 0;
-    }
+    stop_awaiting_host(awaited, &client->request);
     if (lease == NULL) {
         (void)slotshare_release(service->segment.handle, slot);
         client_append(client, "error the process has ended, or out of memory\n");
@@ -414,20 +478,14 @@ static void grant_lease(struct service *service, struct client *client, slotshar
     (void)snprintf(line->identity, sizeof line->identity, "%s", empty_if_null(to.binding));
     (void)snprintf(line->domain, sizeof line->domain, "%s", empty_if_null(to.domain));
     (void)snprintf(line->host, sizeof line->host, "%s", empty_if_null(to.host));
-
     const unsigned long long id = ++service->last_id;
     (void)snprintf(lease->id, sizeof lease->id, "%llu", id);
 
-    if (client->counting != COUNT_APART) {
+    if (client->counting == COUNT_APART) {
+        begin_count_apart(service, client, lease);
+    } else {
         answer_with_lease(service, client, lease);
-        return;
     }
-
-    /* The count may have to wait, and then finds the lease again by its id. */
-    memcpy(client->lease_id, lease->id, sizeof client->lease_id);
-    client->request.id = client->lease_id;
-    lease->until = client->deadline + GRACE_MS; /* in case the client gives up */
-    count_and_answer_with_lease(service, client);
 }
 
 static void grant_or_refuse(struct service *service, struct client *client, int result,
@@ -488,8 +546,9 @@ static int add_to_slot_queue(struct service *service, struct client *client,
     return slotshare_queue_add(service->segment.queue, to, client, wait_ms);
 }
 
-/* @param limit  the one that has refused the client */
-static void note_client_waits(struct service *service, struct client *client,
+/* Note that the client is in the library's queue.
+ * @param limit  the one that has refused the client */
+static void begin_queued_wait(struct service *service, struct client *client,
                               const struct slotshare_limit *limit) {
     client->waits = true;
     backlog_note_message_waiting(service, &client->request);
@@ -500,6 +559,10 @@ static void note_client_waits(struct service *service, struct client *client,
     } else {
         client->takes = 0;
     }
+}
+
+static bool request_was_queued(const struct client *client) {
+    return client->counter[0] != '\0';
 }
 
 /* Should a refused client get its answer at once?
@@ -523,8 +586,8 @@ static bool waiting_is_futile(struct service *service, const struct client *clie
         SLOTSHARE_OK) {
         return false;
     }
-    const bool is_first_wait = client->counter[0] == '\0';
-    if (is_first_wait && request->waiters > 0 && has_too_many_waiters(service, request, &why_all)) {
+    if (!request_was_queued(client) && request->waiters > 0 &&
+        has_too_many_waiters(service, request, &why_all)) {
         return true;
     }
     if (limits_find_closed(&all_limits) != NULL) {
@@ -535,6 +598,15 @@ static bool waiting_is_futile(struct service *service, const struct client *clie
     const struct limits_view *relevant =
         client->counting == COUNT_NOW ? &all_limits : &refusing_limit;
     return limits_find_exhausted_rate(relevant, ms_until_deadline(client)) != NULL;
+}
+
+/* Must the request wait without a slot, outside the library's queue? */
+static bool must_poll_without_slot(struct service *service, const struct client *client,
+                                   const struct slotshare_connection *to) {
+    if (client->counting == COUNT_BLOCKED) {
+        return true;
+    }
+    return client->counting == COUNT_APART && attempt_awaits_rate(service, client, *to);
 }
 
 void answer_take_slot(struct service *service, struct client *client) {
@@ -556,9 +628,7 @@ void answer_take_slot(struct service *service, struct client *client) {
         return;
     }
 
-    /* These wait without a slot, outside the library's queue. */
-    if (client->counting == COUNT_BLOCKED ||
-        (client->counting == COUNT_APART && attempt_awaits_rate(service, client, to))) {
+    if (must_poll_without_slot(service, client, &to)) {
         if (!schedule_request_retry(service, client, answer_take_slot)) {
             refuse_slot(service, client, SLOTSHARE_FULL, retry_ms);
         }
@@ -571,7 +641,7 @@ void answer_take_slot(struct service *service, struct client *client) {
         const struct slotshare_limit *limit = &why.counter[0];
         if (ms_until_deadline(client) > 0 && !waiting_is_futile(service, client, to, &why) &&
             add_to_slot_queue(service, client, &to) == SLOTSHARE_OK) {
-            note_client_waits(service, client, limit);
+            begin_queued_wait(service, client, limit);
             return;
         }
         retry_ms = limit->seconds != 0 ? limit->retry_ms : RETRY_UNKNOWN;
@@ -591,8 +661,7 @@ static bool may_wait_another_slice(struct service *service, const struct client 
 
 void finish_waiting_request(struct service *service, struct client *client, int result,
                             slotshare_slot slot) {
-    client->polls = false;
-    client->waits = false;
+    end_wait(client);
 
     if (result == SLOTSHARE_FULL && may_wait_another_slice(service, client)) {
         answer_take_slot(service, client);
@@ -643,8 +712,7 @@ static void finish_send_request(struct service *service, struct client *client, 
         return;
     }
     if (is_reserved) {
-        request->attempt = true; /* so that the refusal is remembered for ATTEMPT_REFUSED_S */
-        store_refusal(service, request);
+        store_refusal_as_attempt(service, request);
     }
     booking_cancel(&lease->booking);
     answer_limit_is_full(service, client, result, *retry_ms);
@@ -682,7 +750,7 @@ void answer_send_request(struct service *service, struct client *client) {
     finish_send_request(service, client, lease, is_reserved, result, &retry_ms);
 }
 
-/* ---- polling, and "waits" ---- */
+/* ---- polling ---- */
 
 static void resume_polling_clients(struct service *service) {
     struct client *polling[CLIENTS_MAX];
@@ -702,8 +770,7 @@ static void resume_polling_clients(struct service *service) {
         count--;
         struct client *client = polling[count];
         if (client->polls) { /* the loss of the segment ends all waits */
-            client->polls = false;
-            client->waits = false;
+            end_wait(client);
             client->resume(service, client);
             client_serve(service, client);
         }
@@ -715,23 +782,4 @@ int retry_waiting_requests(struct service *service) {
         resume_polling_clients(service);
     }
     return service->poll_at != 0 ? POLL_MS : IDLE_MS;
-}
-
-/* Answer "waits". A client can skip a host that was refused for another recipient, so that is a
- * refusal for this one, too. */
-void answer_whether_recipient_waits(struct service *service, struct client *client) {
-    const struct request *request = &client->request;
-    bool waits = find_awaited_host(service, request) != NULL;
-
-    /* Search the refusals of the message for this host. `refusal` stays NULL without a match. */
-    struct refusal *refusal = NULL;
-    while (!waits && request->recipient != NULL &&
-           (refusal = refused_hosts_next(&service->refused, request->message, refusal)) != NULL) {
-        waits = strcasecmp(refusal->host, empty_if_null(request->to.host)) == 0;
-    }
-
-    if (refusal != NULL) {
-        store_refusal(service, request);
-    }
-    client_append(client, waits ? "yes\n" : "no\n");
 }
