@@ -40,7 +40,8 @@ static void wait_until_connections_end(struct candidates *candidates,
 }
 
 /* The body of the keeper, which returns when the slots can be reclaimed. It also returns in the
- * process that it forks for `stand_in`. */
+ * process that it forks for `stand_in`. That one has closed keep_fd already, and only has to exit.
+ */
 static void run_keeper(struct service *service, int keep_fd,
                        void (*stand_in)(const struct service *ended)) {
     const struct holdings *holdings = service->holdings;
@@ -50,8 +51,9 @@ static void run_keeper(struct service *service, int keep_fd,
 
     slotshare_queue_close(service->segment.queue);
     slotshare_close(service->segment.handle);
-    keeper_close_other_descriptors((const int[]){keep_fd, lifeline},
-                                   2); /* clients must notice the end */
+
+    /* Without copies of their sockets here, clients notice the end of the service. */
+    keeper_close_other_descriptors((const int[]){keep_fd, lifeline}, /* count = */ 2);
 
     /* While the service runs, note when each connection first appears. */
     do {
@@ -144,18 +146,24 @@ void keeper_start(struct service *service, void (*stand_in)(const struct service
     (void)close(keep_fd);
 }
 
+/* Report an orderly end to the keeper, wait up to `wait_ms` for it to exit, and detach it. */
+static void hand_over_to_keeper(struct service *service, int wait_ms) {
+    /* The byte shows the keeper that the service was not killed. */
+    (void)send(service->keeper.lifeline, "", 1, MSG_NOSIGNAL);
+    (void)keeper_wait_for_lifeline_close(&service->keeper, wait_ms);
+    keeper_detach(&service->keeper);
+}
+
 bool keeper_hand_over_or_stop(struct service *service, bool keep) {
     enum { END_MS = 5000 };
     const bool slots_are_kept = keep && service->holdings->leases > 0;
 
     if (keep && keeper_is_running(&service->keeper)) {
-        /* The byte shows the keeper that the service was not killed. */
-        (void)send(service->keeper.lifeline, "", 1, MSG_NOSIGNAL);
-        (void)keeper_wait_for_lifeline_close(&service->keeper, slots_are_kept ? 0 : END_MS);
-        keeper_detach(&service->keeper);
+        /* A keeper with slots outlasts their connections. One without exits at once. */
+        hand_over_to_keeper(service, slots_are_kept ? 0 : END_MS);
     }
 
-    keeper_stop(&service->keeper);
+    keeper_stop(&service->keeper); /* does nothing after a hand-over */
     fd_store_replace(NO_FD);
     service->keeper_at = 0;
     return slots_are_kept;

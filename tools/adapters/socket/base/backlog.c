@@ -54,6 +54,21 @@ static int32_t now_s(void) {
     return (int32_t)(service_clock() / 1000 % INT32_MAX);
 }
 
+/* An entry is one of three kinds: a waiting message, as record_waiting_message() leaves it, a
+ * retrying message, or a total of the client. */
+static void mark_as_retrying(struct waiting_message *message) {
+    message->is_retrying = true;
+    message->forget_s = RETRY_S;
+}
+
+static void mark_as_total_of_client(struct waiting_message *message) {
+    message->forget_s = COUNTED_BY_CLIENT;
+}
+
+static bool is_total_of_client(const struct waiting_message *message) {
+    return message->forget_s == COUNTED_BY_CLIENT;
+}
+
 /* Make a hash usable as the key of a cache, in which 0 marks an unused entry. */
 static uint64_t nonzero_key(uint64_t hash) {
     return hash | 1;
@@ -126,6 +141,14 @@ static struct waiting_message *record_waiting_message(struct service *service,
     return message;
 }
 
+static void remove_message(const struct request *request) {
+    const uint64_t key = key_of_message(request);
+    struct waiting_message *message = CACHE_PLACE(messages, key);
+    if (message->cached.key == key) {
+        *message = (struct waiting_message){0};
+    }
+}
+
 void backlog_note_message_waiting(struct service *service, const struct request *request) {
     if (request->message == NULL) {
         return;
@@ -150,8 +173,7 @@ void backlog_note_retry(struct service *service, const struct request *request,
 
     struct waiting_message *message =
         record_waiting_message(service, request, class->cached.key, /* count = */ 1);
-    message->is_retrying = true;
-    message->forget_s = RETRY_S;
+    mark_as_retrying(message);
 }
 
 void backlog_replace(struct service *service, const struct request *request) {
@@ -171,9 +193,10 @@ void backlog_replace(struct service *service, const struct request *request) {
         class_key = class->cached.key;
     }
 
+    const uint32_t message_count = (uint32_t)request->waiters;
     struct waiting_message *message =
-        record_waiting_message(service, request, class_key, (uint32_t)request->waiters);
-    message->forget_s = COUNTED_BY_CLIENT;
+        record_waiting_message(service, request, class_key, message_count);
+    mark_as_total_of_client(message);
 }
 
 bool backlog_client_is_silent(void) {
@@ -209,11 +232,7 @@ void backlog_note_slot_granted(struct service *service, const struct request *re
     service->names_messages |= request->message != NULL;
 
     if (request->message != NULL && any_has_waited) {
-        const uint64_t key = key_of_message(request);
-        struct waiting_message *message = CACHE_PLACE(messages, key);
-        if (message->cached.key == key) {
-            *message = (struct waiting_message){0};
-        }
+        remove_message(request);
     }
 }
 
@@ -241,7 +260,7 @@ int64_t backlog_stuck_s(const struct service *service) {
 }
 
 static bool is_forgotten(const struct waiting_message *message, int64_t now) {
-    if (message->forget_s == COUNTED_BY_CLIENT) { /* it ages only while the client reports */
+    if (is_total_of_client(message)) { /* it ages only while the client reports */
         return last_report_s - message->cached.used_at > REPORT_VALID_S;
     }
     return now - message->cached.used_at > message->forget_s;
@@ -264,7 +283,7 @@ bool backlog_has_mail_since(int64_t since_ms) {
 static bool note_and_find_repeat(struct cached *seen, const struct backlog_class *class,
                                  const struct waiting_message *message) {
     const uint64_t key = nonzero_key(class->holding_id + 2 * (uint64_t)message->name_hash);
-    if (seen == NULL || message->forget_s == COUNTED_BY_CLIENT) {
+    if (seen == NULL || is_total_of_client(message)) {
         return false;
     }
 
@@ -285,7 +304,7 @@ static void add_to_class(struct backlog_class *class, const struct waiting_messa
     if (note_and_find_repeat(seen, class, message)) {
         class->repeated++;
     }
-    if (message->forget_s == COUNTED_BY_CLIENT) {
+    if (is_total_of_client(message)) {
         class->is_certain = true;
     }
     class->queued += message->count;
@@ -310,6 +329,7 @@ static void clear_sums(struct backlog_class *class) {
 struct backlog_class *backlog_sum_by_class(struct backlog_class *untried) {
     const int64_t now = now_s();
 
+    _Static_assert(NOT_TRIED == 0, "the key of a zeroed class must match untried mail");
     *untried = (struct backlog_class){0};
     for (size_t i = 0; i < BACKLOG_CLASSES; i++) {
         if (classes[i].cached.key != 0) {

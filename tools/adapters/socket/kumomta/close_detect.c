@@ -6,6 +6,14 @@
  * its own become its candidates. Later readings rule them out, and the slot is free when none is
  * left, or after 2 s at the latest (lease.h). Whatever is not known counts as open.
  *
+ * An example, with times in ms:
+ *
+ *        0  KumoMTA extends the lease, and sends a message on connection A
+ *      300  A gets its reply; B waits for one; C has been idle for 5 s
+ *      310  KumoMTA releases the lease: only A is a candidate
+ *      320  A has sent QUIT, which is less than QUIT_BYTES, so it stays one
+ *      360  the receiver has closed A: no candidate is left, and the slot is free
+ *
  * The last section does the same for all leases at once, for the keeper of a service that has
  * ended.
  */
@@ -160,12 +168,21 @@ bool outgoing_table_read(struct outgoing_table *table, int64_t now) {
 
 /* ---- the connection of one lease ---- */
 
+static bool certainly_awaits_reply(const struct outgoing *row) {
+    return row->idle_ms == AWAITS_REPLY;
+}
+
+/* Both times are ages, so the smaller one is the later event. */
+static bool got_reply_after_extension(const struct outgoing *row, int64_t since_extension_ms) {
+    return (int64_t)row->idle_ms + KERNEL_TICK_MS < since_extension_ms;
+}
+
 static bool may_be_connection_of_lease(const struct outgoing *row, int64_t now, uid_t user,
                                        int64_t since_extension_ms) {
     if (row->closing != 0) {
         return now - row->closing < STALE_MS;
     }
-    if (row->user != user || row->idle_ms == AWAITS_REPLY) {
+    if (row->user != user || certainly_awaits_reply(row)) {
         return false;
     }
 
@@ -192,12 +209,12 @@ void candidates_find(struct candidates *out, struct outgoing_table *table, int64
     for (size_t i = 0; i < table->count && out->known; i++) {
         const struct outgoing *row = &table->row[i];
         if (row->since >= since && may_be_connection_of_lease(row, now, user, since_extension_ms)) {
-            const bool was_active = (int64_t)row->idle_ms + KERNEL_TICK_MS < since_extension_ms;
+            const bool has_new_reply = got_reply_after_extension(row, since_extension_ms);
             out->row[out->count++] = (struct candidate){
                 .cookie = row->cookie,
                 .sent = row->sent,
                 .heard = row->heard,
-                .only_if_halted = row->may_await_reply && was_active,
+                .only_if_halted = row->may_await_reply && has_new_reply,
             };
         }
     }

@@ -112,7 +112,7 @@ enum name_kind kumomta_parse_lease_name(struct lease_name *out, const char *name
     }
 
     out->site = value[HOST];
-    out->to.domain = value[DOMAIN];
+    out->to.domain = value[DOMAIN]; /* still with its port, to compare it with the site */
     if (is_non_smtp_queue(out)) {
         return NAME_OWN;
     }

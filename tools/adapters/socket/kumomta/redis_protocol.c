@@ -80,7 +80,7 @@ void redis_sweep_leases_and_names(struct service *service) {
 
 /* Answer EVALSHA SCRIPT KEY_COUNT NAME NOW EXPIRES LIMIT ID: give a lease if there are fewer than
  * LIMIT. The script differs between versions of KumoMTA, but its arguments do not. */
-static void answer_acquire(struct service *service, struct client *client, char **word) {
+static void answer_lease_acquisition(struct service *service, struct client *client, char **word) {
     enum { KEY_COUNT = 2, NAME = 3, NOW = 4, EXPIRES = 5, LIMIT = 6, ID = 7 };
     const char *name = word[NAME];
     const char *id = word[ID];
@@ -130,7 +130,8 @@ static bool is_valid_lease_with_id(const struct service *service, const struct l
 }
 
 /* Sweep the leases of a name, and return that with this id if it is still valid. NULL: none. */
-static struct lease *find_lease(struct service *service, const char *name, const char *id) {
+static struct lease *sweep_and_find_lease(struct service *service, const char *name,
+                                          const char *id) {
     struct name_entry *entry = *names_find_link(service, name);
     if (entry == NULL || id[0] == '\0') {
         return NULL;
@@ -189,7 +190,8 @@ static bool update_turn_and_check_excess(const struct service *service, struct n
     return false;
 }
 
-/* Note that a connection of this lease is active. @return its ready queue; NULL: there is none */
+/* Note that a connection of a lease is active. The lease must exist, so that its name has an entry.
+ * @return its ready queue; NULL: there is none */
 static const struct ready_queue *
 record_queue_activity(struct service *service, const struct client *client, const char *name_text) {
     struct lease_name name;
@@ -245,7 +247,7 @@ static bool review_extended_lease(struct service *service, const struct client *
 /* Answer ZADD NAME XX CH EXPIRES ID: extend a lease. KumoMTA does that before it connects, and
  * before each message. If it cannot, it ends the connection. */
 static void answer_lease_extension(struct service *service, struct client *client, char **word) {
-    struct lease *lease = find_lease(service, word[ZADD_NAME], word[ZADD_ID]);
+    struct lease *lease = sweep_and_find_lease(service, word[ZADD_NAME], word[ZADD_ID]);
     double expires_s = 0;
     if (!key_value_parse_number(word[ZADD_EXPIRES], 0, UNIX_TIME_MAX_S, &expires_s)) {
         redis_append_error(client, "not a time");
@@ -264,9 +266,9 @@ static void answer_lease_extension(struct service *service, struct client *clien
 
 /* Answer ZREM NAME ID: release a lease. KumoMTA does that just after it has closed the connection,
  * or before it sends QUIT. So look at the connections before the answer. */
-static void answer_release(struct service *service, struct client *client, char **word) {
+static void answer_lease_release(struct service *service, struct client *client, char **word) {
     enum { NAME = 1, ID = 2 };
-    struct lease *lease = find_lease(service, word[NAME], word[ID]);
+    struct lease *lease = sweep_and_find_lease(service, word[NAME], word[ID]);
     if (lease != NULL) {
         (void)record_queue_activity(service, client, word[NAME]);
         lease_end(service, lease);
@@ -387,6 +389,24 @@ static bool refuses_connection(int meaning, bool has_peer) {
            (meaning == SLOTSHARE_REPLY_TOO_FAST && !has_peer);
 }
 
+/* Set to->host to one host: from the peer, unless that is empty, and else from the site.
+ * @param host  storage for the name */
+static void choose_host_of_record(struct service *service, struct slotshare_connection *to,
+                                  const char *peer, char host[HOST_BYTES]) {
+    if (peer[0] != '\0') {
+        to->host = peer;
+    }
+    site_choose_host(service->segment.handle, to, host);
+    to->host = host;
+}
+
+static void omit_invalid_names(struct service *service, struct slotshare_connection *to) {
+    bool has_omitted_one;
+    do {
+        has_omitted_one = limits_omit_invalid_name(service->segment.handle, to);
+    } while (has_omitted_one);
+}
+
 /* Answer REPORT SITE QUEUE PEER RESPONSE, which are fields of a log record, with the number of
  * receivers' replies in it. The record names no peer if all hosts have refused the connection. */
 static void answer_log_record(struct service *service, struct client *client, char **word) {
@@ -400,14 +420,8 @@ static void answer_log_record(struct service *service, struct client *client, ch
         const struct slotshare_connection queue = to;
         const bool has_peer = word[PEER][0] != '\0';
 
-        if (has_peer) {
-            to.host = word[PEER];
-        }
-        site_choose_host(service->segment.handle, &to, host);
-        to.host = host;
-        while (limits_omit_invalid_name(service->segment.handle, &to)) {
-            /* Each call omits one name. */
-        }
+        choose_host_of_record(service, &to, word[PEER], host);
+        omit_invalid_names(service, &to);
 
         bool was_refused = false;
         while (kumomta_next_smtp_reply_in_log(&rest, reply, sizeof reply)) {
@@ -441,11 +455,7 @@ static void answer_outcome_of_attempt(struct service *service, struct client *cl
     }
 
     char host[HOST_BYTES], reply[REASON_BYTES];
-    if (word[PEER][0] != '\0') {
-        request.to.host = word[PEER];
-    }
-    site_choose_host(service->segment.handle, &request.to, host);
-    request.to.host = host;
+    choose_host_of_record(service, &request.to, word[PEER], host);
     request.queued_ms = 1000 * (int64_t)age_s;
 
     const char *rest = word[RESPONSE];
@@ -503,9 +513,9 @@ static const struct {
     void (*answer)(struct service *, struct client *, char **word);
     const char *text; /* a fixed answer, instead of the function */
 } requests[] = {
-    {.verb = "EVALSHA", .min_words = 8, .max_words = 8, .answer = answer_acquire},
+    {.verb = "EVALSHA", .min_words = 8, .max_words = 8, .answer = answer_lease_acquisition},
     {.verb = "ZADD", .min_words = 6, .max_words = 6, .answer = answer_lease_extension},
-    {.verb = "ZREM", .min_words = 3, .max_words = 3, .answer = answer_release},
+    {.verb = "ZREM", .min_words = 3, .max_words = 3, .answer = answer_lease_release},
     {.verb = "CL.THROTTLE", .min_words = 6, .max_words = 6, .answer = answer_cl_throttle},
     {.verb = "COMMAND", .min_words = 3, .max_words = 3, .answer = answer_command_info},
     {.verb = "HELLO", .min_words = 1, .max_words = 7, .answer = answer_hello},

@@ -85,8 +85,8 @@ static int add_counter_once(struct counter_set *set, struct counter_id id, bool 
 }
 
 /* Is waiting in vain for a connection with this explanation? wait_ms: as limits_find_futile() */
-static bool waiting_is_futile(slotshare *handle, const struct slotshare_connection *to,
-                              const struct slotshare_explanation *why, int64_t wait_ms) {
+static bool site_waiting_is_futile(slotshare *handle, const struct slotshare_connection *to,
+                                   const struct slotshare_explanation *why, int64_t wait_ms) {
     struct limits_view limits;
 
     if (why->would_admit) {
@@ -120,7 +120,7 @@ static uint64_t find_or_add_section_bit(struct search *search,
 
 /* Is this a limit of the configuration, and no pace? An explanation shows a pace as a rate limit.
  * With a slot for it, a message would take two turns. */
-static bool is_configured_limit(slotshare *handle, const struct slotshare_limit *limit) {
+static bool site_is_configured_limit(slotshare *handle, const struct slotshare_limit *limit) {
     return limit->limit != SLOTSHARE_UNLIMITED &&
            (limits_read_details(handle, limit, NULL).flags & SLOTSHARE_DETAIL_PACE) == 0;
 }
@@ -133,7 +133,7 @@ static int add_names_for_message_limits(struct search *search, const slotshare_c
     /* An explanation has the limits of messages after those of the connection. */
     uint64_t sections = 0;
     for (uint32_t i = counters->count; i < why->count; i++) {
-        if (!is_configured_limit(search->handle, &why->counter[i])) {
+        if (!site_is_configured_limit(search->handle, &why->counter[i])) {
             continue;
         }
         const uint64_t bit = find_or_add_section_bit(search, &why->counter[i]);
@@ -193,7 +193,7 @@ static int add_counters(struct search *search, const slotshare_counters *counter
 static bool is_skipped_and_closed(const struct search *search,
                                   const struct slotshare_explanation *why) {
     return search->to.host != NULL && host_is_in_list(search->skip, search->to.host) &&
-           waiting_is_futile(search->handle, &search->to, why, SITE_ONLY_IF_CLOSED);
+           site_waiting_is_futile(search->handle, &search->to, why, SITE_ONLY_IF_CLOSED);
 }
 
 /* Add the counters of a host and the names for its messages.
@@ -372,7 +372,7 @@ int site_lowest_domain_limit(slotshare *handle, const struct slotshare_connectio
 
         for (const struct slotshare_limit *limit = with.counter; limit < with.counter + with.count;
              limit++) {
-            if (!is_configured_limit(handle, limit) ||
+            if (!site_is_configured_limit(handle, limit) ||
                 explanation_has_counter(&without, limit->counter)) {
                 continue;
             }
@@ -396,7 +396,7 @@ bool site_all_hosts_are_closed(slotshare *handle, const struct slotshare_connect
     bool has_closed_host = false;
 
     while (explain_next_host_of_site(handle, &hosts, &to_host, host, &why)) {
-        if (!waiting_is_futile(handle, &to_host, &why, within_ms)) {
+        if (!site_waiting_is_futile(handle, &to_host, &why, within_ms)) {
             return false;
         }
         has_closed_host = true;
@@ -461,7 +461,7 @@ void site_list_closed_hosts(slotshare *handle, const struct slotshare_connection
     out[0] = '\0';
     while (explain_next_host_of_site(handle, &hosts, &to_host, host, &why)) {
         if (to_host.host == NULL ||
-            !waiting_is_futile(handle, &to_host, &why, SITE_ONLY_IF_CLOSED)) {
+            !site_waiting_is_futile(handle, &to_host, &why, SITE_ONLY_IF_CLOSED)) {
             continue;
         }
         if (!host_is_in_list(skip, host) && length + 1 + strlen(host) < size) {
@@ -567,9 +567,12 @@ static void build_batch(const struct search *search, unsigned *next_connection, 
     }
 }
 
-/* Acquire all counters in batches, or none. Each batch adds a slot to `out`, so out->count is the
- * index of the next one. The first out->counting batches carry the names of the namings, and the
- * rest those of the first host. */
+static bool has_naming(const struct site_slots *slots, unsigned batch_index) {
+    return batch_index < slots->counting;
+}
+
+/* Acquire all counters in batches, or none. The first out->counting batches carry the names of the
+ * namings, and the rest those of the first host. */
 static int acquire_in_batches(const struct search *search, int wanted, struct site_slots *out) {
     unsigned next_connection = 0;
     unsigned next_rate = 0;
@@ -577,9 +580,10 @@ static int acquire_in_batches(const struct search *search, int wanted, struct si
 
     out->counting = count_named_slots(search);
     while (needs_another_batch(search, next_connection, next_rate, out)) {
-        const bool more_namings = out->count + 1 < out->counting;
+        const unsigned index = out->count; /* each earlier batch has added one slot */
+        const bool more_namings = has_naming(out, index + 1);
         slotshare_counters batch =
-            out->count < out->counting ? search->naming[out->count].names : search->first;
+            has_naming(out, index) ? search->naming[index].names : search->first;
         batch.count = 0;
         build_batch(search, &next_connection, &next_rate, more_namings, &batch);
 
