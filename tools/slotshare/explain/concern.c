@@ -62,7 +62,8 @@ static bool explanation_has_counter(const struct slotshare_explanation *why, con
     return false;
 }
 
-/* Add the counters of a connection to question->counters.
+/* Add the counters of a connection to question->counters. If a counter is there already, this call
+ * decides whether it is exclusive.
  * @param unrelated  a connection of other mail. The counters that it has, too, are the shared
  *     ones.
  * @param with_shared  add the shared counters as well as the exclusive ones */
@@ -193,19 +194,24 @@ static bool leads_to_asked_counter(const struct question *question,
            !explanation_has_counter(&of_any_mail, counter);
 }
 
+/* Set asked->limit to the [limit] that the operand names as a whole, as "limit:NAME" or just
+ * "NAME". Set it to NULL if the operand is a counter with the names of a connection. */
+static void find_whole_limit_of_operand(const struct target *target, struct name_parts *asked) {
+    if (name_split_counter(target->text, asked) && connection_has_any_name(&asked->connection)) {
+        asked->limit = NULL;
+    } else if (asked->limit == NULL) {
+        asked->limit = target->text;
+    }
+}
+
 /* Return whether the counter `name` counts some mail of the counter in the question. If the
  * operand names a whole [limit], each counter of that section does. */
 static bool has_mail_of_asked_counter(const struct question *question,
                                       const struct name_parts *name) {
     const struct target *target = &question->facts->target;
 
-    /* Find the [limit] that the operand names as a whole: "limit:NAME", or just "NAME". */
     struct name_parts asked = {.limit = target->text};
-    if (name_split_counter(target->text, &asked) && connection_has_any_name(&asked.connection)) {
-        asked.limit = NULL;
-    } else if (asked.limit == NULL) {
-        asked.limit = target->text;
-    }
+    find_whole_limit_of_operand(target, &asked);
 
     if (name->limit != NULL && asked.limit != NULL && strcmp(name->limit, asked.limit) == 0) {
         return true;
@@ -361,8 +367,27 @@ static bool is_sent_by_postfix(const struct findings *facts) {
     return reports->count == 1 && strcmp(reports->report[0]->server, "Postfix") == 0;
 }
 
+/* Return whether a connection to the relay counts against the counter in the question. */
+static bool relay_has_asked_counter(const struct question *question, const struct findings *facts,
+                                    const char *relay) {
+    struct name_parts name;
+    struct slotshare_explanation why;
+    (void)name_split_counter(facts->target.counter, &name);
+    find_limits(question, (struct slotshare_connection){name.connection.binding, relay, relay},
+                &why);
+    return explanation_has_counter(&why, facts->target.counter);
+}
+
+/* Run Postfix's tools to find the route of the receiver. If Postfix has a relay without brackets,
+ * `relay` is one of its MX hosts, so the names cannot be compared. */
+static bool query_whether_postfix_uses_relay(const struct findings *facts, const char *relay) {
+    struct relay route;
+    query_postfix_route(facts->connection.domain, /* sender = */ "", &route);
+    return *route.name != '\0' && (!route.is_host || strcmp(route.name, relay) == 0);
+}
+
 /* Return whether the mail may go through this relay. Mail takes its server's relay, unless the
- * question names another next hop, or Postfix's tables have one. */
+ * question names another next hop, or Postfix's tables have one. This can run subprocesses. */
 static bool may_take_relay(const struct question *question, const char *relay) {
     const struct findings *facts = question->facts;
     const bool has_host = *facts->connection.host != '\0';
@@ -374,22 +399,12 @@ static bool may_take_relay(const struct question *question, const char *relay) {
     }
 
     if (explain_asks_about_counter(facts)) {
-        struct name_parts name;
-        struct slotshare_explanation why;
-        (void)name_split_counter(facts->target.counter, &name);
-        find_limits(question, (struct slotshare_connection){name.connection.binding, relay, relay},
-                    &why);
-        return explanation_has_counter(&why, facts->target.counter);
+        return relay_has_asked_counter(question, facts, relay);
     }
     if (!has_receiver(facts)) {
         return true;
     }
-
-    /* If Postfix has the relay without brackets, the problem names one of the relay's MX hosts,
-     * so the names cannot be compared. */
-    struct relay route;
-    query_postfix_route(facts->connection.domain, /* sender = */ "", &route);
-    return *route.name != '\0' && (!route.is_host || strcmp(route.name, relay) == 0);
+    return query_whether_postfix_uses_relay(facts, relay);
 }
 
 /* Return whether none of the mail's limits names its receiver. */

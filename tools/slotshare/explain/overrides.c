@@ -44,6 +44,18 @@ static bool find_section_of_counter(const struct slotshare_limit *limit,
     return out->scope != SLOTSHARE_SCOPE_NONE && out->scope <= limit->scope;
 }
 
+/* A cursor passes over the list of `count` overrides twice, so that those of the counter come
+ * before those of its whole section. Its value is pass * count + index. */
+enum pass { PASS_OF_COUNTER, PASS_OF_SECTION, PASSES };
+
+static enum pass pass_of_cursor(size_t cursor, size_t count) {
+    return cursor < count ? PASS_OF_COUNTER : PASS_OF_SECTION;
+}
+
+static size_t index_of_cursor(size_t cursor, size_t count) {
+    return cursor < count ? cursor : cursor - count;
+}
+
 const json_t *explain_next_override_of_limit(const struct findings *facts,
                                              const struct slotshare_limit *limit, size_t *cursor) {
     const json_t *overrides = json_object_get(facts->changes, "overrides");
@@ -62,17 +74,15 @@ const json_t *explain_next_override_of_limit(const struct findings *facts,
     char escaped_counter[TEXT_ESCAPED(SLOTSHARE_COUNTER_MAX)]; /* as JSON has it */
     text_escape(escaped_counter, sizeof escaped_counter, limit->counter);
 
-    /* The cursor passes over the list twice. From 0 to count - 1, it finds the overrides of the
-     * counter. From count to 2 * count - 1, it finds those of the section. */
-    while (*cursor < 2 * count) {
-        const bool is_first_pass = *cursor < count;
-        const size_t index = is_first_pass ? *cursor : *cursor - count;
+    while (*cursor < PASSES * count) {
+        const enum pass pass = pass_of_cursor(*cursor, count);
+        const size_t index = index_of_cursor(*cursor, count);
         (*cursor)++;
 
         const json_t *override = json_array_get(overrides, index);
         const char *counter = field_text(override, "counter");
         const char *target = field_text(override, "of");
-        if (is_first_pass) {
+        if (pass == PASS_OF_COUNTER) {
             if (strcmp(counter, escaped_counter) == 0) {
                 return override;
             }
@@ -99,6 +109,23 @@ static void take_limit_of_scope(const struct ruleset_matches *all, const struct 
     }
 }
 
+/* Set match->limit to what the rules have for a counter, or leave it if they have nothing. `name`
+ * is the split name of the counter, and `matches` is scratch space. */
+static void find_limit_in_rules(const struct ruleset *rules, const struct findings *facts,
+                                const struct slotshare_limit *limit, const struct name_parts *name,
+                                struct ruleset_matches *matches, struct ruleset_match *match) {
+    const bool is_in_file = ruleset_resolve_counter(rules, limit->counter, match) == SLOTSHARE_OK;
+    if (is_in_file || name->limit != NULL) {
+        return;
+    }
+
+    /* An override has created the counter's section, so use the scope that would apply instead. */
+    const bool of_messages = conf_counts_messages(name->option);
+    if (ruleset_resolve(rules, &facts->connection, of_messages, matches) == SLOTSHARE_OK) {
+        take_limit_of_scope(matches, name, match);
+    }
+}
+
 int limit_without_override(const struct findings *facts, const struct slotshare_limit *limit,
                            const json_t *override) {
     const json_t *lowered = json_object_get(override, "lowered");
@@ -117,17 +144,7 @@ int limit_without_override(const struct findings *facts, const struct slotshare_
         struct ruleset_matches matches;
         rules.base = compiled_rules;
 
-        /* If an override has created the counter's section, use the scope that would apply instead.
-         */
-        const bool is_in_file =
-            ruleset_resolve_counter(&rules, limit->counter, &match) == SLOTSHARE_OK;
-        if (!is_in_file && name.limit == NULL) {
-            const bool of_messages = conf_counts_messages(name.option);
-            if (ruleset_resolve(&rules, &facts->connection, of_messages, &matches) ==
-                SLOTSHARE_OK) {
-                take_limit_of_scope(&matches, &name, &match);
-            }
-        }
+        find_limit_in_rules(&rules, facts, limit, &name, &matches, &match);
     }
 
     free(compiled_rules);
@@ -147,6 +164,17 @@ bool override_is_in_force(const json_t *override, const struct slotshare_limit *
            field_number(override, "limit") == limit->limit;
 }
 
+/* Return whether `next` explains a limit better than the override that is chosen so far. The first
+ * override whose number is the limit stays chosen, unless a later one is still pending. */
+static bool replaces_choice(const json_t *next, const json_t *chosen,
+                            const struct slotshare_limit *limit) {
+    const bool chosen_sets_limit = chosen != NULL && field_number(chosen, "limit") == limit->limit;
+    if (!chosen_sets_limit) {
+        return true;
+    }
+    return !override_is_in_force(next, limit);
+}
+
 const json_t *explain_find_override_of_limit(const struct findings *facts,
                                              const struct slotshare_limit *limit) {
     const json_t *chosen = NULL;
@@ -158,9 +186,7 @@ const json_t *explain_find_override_of_limit(const struct findings *facts,
             return chosen;
         }
 
-        /* Keep an override whose number is the limit, unless a later one is pending. */
-        if (chosen == NULL || field_number(chosen, "limit") != limit->limit ||
-            !override_is_in_force(next, limit)) {
+        if (replaces_choice(next, chosen, limit)) {
             chosen = next;
         }
     }
