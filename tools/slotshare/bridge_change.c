@@ -64,10 +64,14 @@ struct accepted_change {
     bool pushed;     /* the file was sent to all members */
 };
 
+static bool change_is_file(const struct accepted_change *accepted) {
+    return accepted->version == VERSION_OF_FILE;
+}
+
 /* Return whether the bridge will load the file only later, because another change is promised. */
 static bool reload_is_postponed(const json_t *status, const struct accepted_change *accepted) {
     const json_t *pending = json_object_get(status, "pending");
-    return accepted->version == VERSION_OF_FILE && field_is_true(status, "file_later") &&
+    return change_is_file(accepted) && field_is_true(status, "file_later") &&
            !field_equals(pending, "digest", accepted->digest);
 }
 
@@ -130,7 +134,7 @@ static int print_uncommitted_change(const json_t *status, const struct accepted_
     }
     print_what_change_waits_for(pending);
 
-    const bool is_local_file = accepted->version == VERSION_OF_FILE && !accepted->pushed;
+    const bool is_local_file = change_is_file(accepted) && !accepted->pushed;
     if (is_local_file && text_terminal_width(stdout) > 0) {
         const bool is_only_proposed = field_number(pending, "promised") == 0;
         if (is_only_proposed && some_member_lacks_config(status, accepted->digest)) {
@@ -157,13 +161,21 @@ static bool print_if_superseded(const json_t *changes, int64_t version) {
     return false;
 }
 
-/* Print the state of a change if it is decided. A commit may also contain changes of other
- * operators.
+static bool file_is_committed(const json_t *status, const struct accepted_change *accepted) {
+    return field_equals(status, "digest", accepted->digest);
+}
+
+/* A commit may also contain later changes of other operators. */
+static bool version_is_committed(const json_t *changes, const struct accepted_change *accepted) {
+    return field_number(changes, "committed") >= accepted->version;
+}
+
+/* Print the state of a change if it is decided.
  * @return the exit status, or UNDECIDED */
 static int print_outcome_of_change(const json_t *status, const struct accepted_change *accepted) {
     const json_t *changes = json_object_get(status, "changes");
     const char *pending_digest = field_text(json_object_get(status, "pending"), "digest");
-    const bool is_file = accepted->version == VERSION_OF_FILE;
+    const bool is_file = change_is_file(accepted);
 
     if (!is_file && print_if_superseded(changes, accepted->version)) {
         return EXIT_LOST;
@@ -174,9 +186,9 @@ static int print_outcome_of_change(const json_t *status, const struct accepted_c
 
     bool is_committed;
     if (is_file) {
-        is_committed = field_equals(status, "digest", accepted->digest);
+        is_committed = file_is_committed(status, accepted);
     } else {
-        is_committed = field_number(changes, "committed") >= accepted->version;
+        is_committed = version_is_committed(changes, accepted);
     }
     if (is_committed) {
         print_config_is_committed("", "committed", status);
@@ -527,8 +539,9 @@ int ask_bridge_to_reload(const struct bridge_client *client, bool dry_run, bool 
     } else {
         print_proposed_config(answer);
         exit_status = wait_until_committed(
-            client,
-            &(struct accepted_change){.digest = field_text(answer, "digest"), .pushed = all});
+            client, &(struct accepted_change){.digest = field_text(answer, "digest"),
+                                              .version = VERSION_OF_FILE,
+                                              .pushed = all});
     }
 
     /* A reload also reads the TLS certificates again. */

@@ -13,6 +13,9 @@
  * A next hop is "name" or "name:port". In brackets, as "[name]", it is used without an MX
  * look-up.
  *
+ * A route is *certain* if it is a next hop from transport_maps, or if it is the relayhost and
+ * Postfix has none of the three tables.
+ *
  * For Exim, only the router "smarthost" of Debian's configuration is known.
  */
 #include "tools/slotshare/relay.h"
@@ -26,7 +29,7 @@
 #include "conf/base/name.h"
 #include "tools/slotshare/subprocess.h"
 
-enum { LINE_BYTES = 1024 };
+enum { LINE_BYTES = 1024, MAP_BYTES = 2 * LINE_BYTES };
 
 /* Set out->name and out->is_host from a next hop, or from the first of a list of them. The name
  * is "" if it is invalid. This modifies `text`. */
@@ -160,6 +163,17 @@ static bool read_setting(const char *name, char value[LINE_BYTES]) {
     return read_first_line((const char *const[]){"postconf", "-xh", name, NULL}, value);
 }
 
+/* Write the tables of a setting as one unionmap, so that one query searches all of them. Return
+ * false if it has none. */
+static bool read_union_of_tables(const char *setting, char scratch[LINE_BYTES],
+                                 char map[MAP_BYTES]) {
+    if (!read_setting(setting, scratch)) {
+        return false;
+    }
+    (void)snprintf(map, MAP_BYTES, "unionmap:{%s}", scratch);
+    return true;
+}
+
 static bool look_up(const char *map, const char *key, char value[LINE_BYTES]) {
     return read_first_line((const char *const[]){"postmap", "-q", key, map, NULL}, value);
 }
@@ -167,13 +181,10 @@ static bool look_up(const char *map, const char *key, char value[LINE_BYTES]) {
 /* Look a domain up in transport_maps, with the keys of transport(5) in their order: an address,
  * the domain, each ".parent" domain, and "*". Return false if there is no entry. */
 static bool find_transport(const char *domain, char value[LINE_BYTES]) {
-    char map[2 * LINE_BYTES], address[LINE_BYTES];
-    if (!read_setting("transport_maps", value)) {
+    char map[MAP_BYTES], address[LINE_BYTES];
+    if (!read_union_of_tables("transport_maps", value, map)) {
         return false;
     }
-
-    /* `value` has the list of tables now. As a unionmap, one query searches all of them. */
-    (void)snprintf(map, sizeof map, "unionmap:{%s}", value);
     (void)snprintf(address, sizeof address, "any@%s", domain);
 
     if (look_up(map, address, value)) {
@@ -211,12 +222,11 @@ static struct relay parse_transport(char *entry) {
  * entry DUNNO ends the search without a result. */
 static bool find_entry_of_sender(const char *setting, const char *address, char value[LINE_BYTES]) {
     const char *domain = strrchr(address, '@');
-    if (domain == NULL || !read_setting(setting, value)) {
+    char map[MAP_BYTES];
+    if (domain == NULL || !read_union_of_tables(setting, value, map)) {
         return false;
     }
 
-    char map[2 * LINE_BYTES];
-    (void)snprintf(map, sizeof map, "unionmap:{%s}", value);
     const bool is_found = look_up(map, address, value) || look_up(map, domain, value);
     return is_found && strncasecmp(value, "DUNNO", strlen("DUNNO")) != 0;
 }
@@ -239,6 +249,21 @@ static void follow_route_of_sender(const char *address, struct relay *route) {
     }
 }
 
+/* Read default_transport. Return false if it is empty, or a table can replace it for a sender. */
+static bool read_default_transport(char entry[LINE_BYTES]) {
+    return !read_setting("sender_dependent_default_transport_maps", entry) &&
+           read_setting("default_transport", entry);
+}
+
+/* A next hop of default_transport replaces the whole route, and is not marked as certain. */
+static void follow_default_transport(const struct relay *by_default, struct relay *route) {
+    if (by_default->name[0] != '\0') {
+        *route = *by_default;
+    } else {
+        memcpy(route->transport, by_default->transport, sizeof route->transport);
+    }
+}
+
 void query_postfix_route(const char *domain, const char *sender, struct relay *out) {
     char entry[LINE_BYTES];
 
@@ -249,20 +274,13 @@ void query_postfix_route(const char *domain, const char *sender, struct relay *o
         return;
     }
 
+    /* Of the other settings, each step can replace the route of the step before. */
     (void)query_postfix_relayhost(out);
     follow_route_of_sender(sender, out);
 
-    /* default_transport is certain to apply only if no table can replace it for a sender. */
-    if (read_setting("sender_dependent_default_transport_maps", entry) ||
-        !read_setting("default_transport", entry)) {
-        return;
-    }
-
-    const struct relay by_default = parse_transport(entry);
-    if (by_default.name[0] != '\0') {
-        *out = by_default;
-    } else {
-        memcpy(out->transport, by_default.transport, sizeof out->transport);
+    if (read_default_transport(entry)) {
+        const struct relay by_default = parse_transport(entry);
+        follow_default_transport(&by_default, out);
     }
 }
 

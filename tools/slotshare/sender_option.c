@@ -11,8 +11,6 @@
  * - a per-sender limit has count_per = sender or sender_domain, and the override is of one of
  * its counters;
  * - a dedicated limit lists only this sender, and the override is of the whole section.
- *
- * A [limit] has its name in the field `binding` of struct conf_limit.
  */
 #include "tools/slotshare/sender_option.h"
 
@@ -37,6 +35,11 @@
 /* Return the sender of an identity that has no binding: the text after its comma. */
 static const char *sender_of_identity(const char *identity) {
     return identity + 1;
+}
+
+/* A [limit] has its name in the field `binding`. */
+static const char *name_of_limit(const struct conf_limit *limit) {
+    return limit->binding;
 }
 
 /* Return the name under which mail servers pass a sender that was typed.
@@ -95,7 +98,7 @@ static bool is_unset_or_equal(const char *wanted, const char *name) {
 /* Return whether the limit agrees with the options --limit and --rate. */
 static bool limit_has_name_and_rate(const struct conf_limit *limit,
                                     const struct slotshare_section *names) {
-    return is_unset_or_equal(names->limit, limit->binding) &&
+    return is_unset_or_equal(names->limit, name_of_limit(limit)) &&
            is_unset_or_equal(names->rate, name_option[limit->option].unit);
 }
 
@@ -209,7 +212,7 @@ static void format_sender_counter_name(const struct conf_limit *limit, const cha
     (void)name_normalize_domain(is_host ? names->host : names->domain, receiver,
                                 SLOTSHARE_DOMAIN_MAX);
     name_of_section_counter(scope, identity, receiver, limit->option, tail);
-    (void)snprintf(out, size, "limit:%s,%s", limit->binding, tail);
+    (void)snprintf(out, size, "limit:%s,%s", name_of_limit(limit), tail);
 }
 
 /* Return how many limits count the sender by itself, and set *best to the one with the highest
@@ -315,9 +318,9 @@ static void print_how_to_stop_sender(const struct bridge_client *client, const s
     print_limit_to_add(client, conf, sender);
     if (shared != NULL) {
         print_line(stderr, "Or stop it now, together with the other senders of [limit \"%s\"]:",
-                   shared->binding);
+                   name_of_limit(shared));
         fputs("    slotshare override set 0", stderr);
-        suggested_command_write_option(stderr, "limit", shared->binding);
+        suggested_command_write_option(stderr, "limit", name_of_limit(shared));
         fprintf(stderr, " --rate %s --for 1d", name_option[shared->option].unit);
         suggested_command_write_segment(stderr, client->name, client->directory);
         fputc('\n', stderr);
@@ -354,6 +357,38 @@ static void warn_of_lost_logins(const struct bridge_client *client) {
     (void)subprocess_close(output, child);
 }
 
+static void print_no_limit_counts(const struct bridge_client *client, const struct conf *conf,
+                                  const char *sender, enum sender_action action,
+                                  bool is_free_choice) {
+    print_line(stderr, "%s: %s: no limit counts this sender by itself, so nothing has changed",
+               client->program, sender);
+    if (action != SENDER_CLEAR && is_free_choice) {
+        print_how_to_stop_sender(client, conf, sender);
+    }
+}
+
+static void warn_of_partial_stop(const struct bridge_client *client, const struct conf *conf,
+                                 const struct conf_limit *limit, const char *sender) {
+    print_line(stderr, "warning: [limit \"%s\"] counts only some mail of %s, and the rest goes on",
+               name_of_limit(limit), sender);
+    print_limit_to_add(client, conf, sender);
+}
+
+static bool is_login_or_local_user(const char *sender) {
+    return strncmp(sender, "from:", strlen("from:")) != 0;
+}
+
+/* Return whether a per-sender limit was found, and counts all mail of the sender. */
+static bool covers_sender(const struct conf *conf, const struct conf_limit *found,
+                          const char *sender) {
+    return found != NULL && limit_counts_all_mail_of(conf, found, sender);
+}
+
+/* Take the sender's identity out of the names, so that they select no single counter. */
+static void select_whole_section(struct slotshare_section *names) {
+    names->binding = NULL;
+}
+
 /* Choose between the per-sender limits and a dedicated limit, and complete `names` for the
  * choice. Return the exit status, after a message if there is no limit, or no single one. */
 static int choose_limit(const struct bridge_client *client, slotshare *handle,
@@ -378,31 +413,23 @@ static int choose_limit(const struct bridge_client *client, slotshare *handle,
         return EX_CONFIG;
     }
 
-    if (dedicated != NULL && (best == NULL || !limit_counts_all_mail_of(conf, best, sender))) {
+    if (dedicated != NULL && !covers_sender(conf, best, sender)) {
         best = dedicated;
-        names->binding = NULL; /* override the whole section, and not a counter */
+        select_whole_section(names);
     }
     if (best == NULL) {
-        print_line(stderr, "%s: %s: no limit counts this sender by itself, so nothing has changed",
-                   client->program, sender);
-        if (action != SENDER_CLEAR && is_free_choice) {
-            print_how_to_stop_sender(client, conf, sender);
-        }
+        print_no_limit_counts(client, conf, sender, action, is_free_choice);
         return EX_CONFIG;
     }
 
-    /* Warn if some of the sender's mail escapes a stop. */
     if (action == SENDER_STOP && is_free_choice && !limit_counts_all_mail_of(conf, best, sender)) {
-        print_line(stderr,
-                   "warning: [limit \"%s\"] counts only some mail of %s, and the rest goes on",
-                   best->binding, sender);
-        print_limit_to_add(client, conf, sender);
+        warn_of_partial_stop(client, conf, best, sender);
     }
-    if (action == SENDER_STOP && strncmp(sender, "from:", strlen("from:")) != 0) {
+    if (action == SENDER_STOP && is_login_or_local_user(sender)) {
         warn_of_lost_logins(client);
     }
 
-    memcpy(found->limit, best->binding, sizeof found->limit);
+    memcpy(found->limit, name_of_limit(best), sizeof found->limit);
     names->limit = found->limit;
     names->rate = name_option[best->option].unit;
     return EX_OK;

@@ -177,6 +177,11 @@ static int wait_for_command(const char *program, pid_t child, pid_t only_from, b
     }
 }
 
+/* In `run`: wait until the keeper exits, or reports that it stays. */
+static int wait_for_keeper(const char *program, pid_t keeper, bool *stays) {
+    return wait_for_command(program, keeper, ANY_SENDER, stays);
+}
+
 /* What the keeper knows of the processes that the command has left. */
 struct watch {
     uint32_t slot_inode; /* inode of the socket that keeps the slot */
@@ -295,7 +300,7 @@ static int start_command(const char *program, char **command, slotshare *handle,
     }
 
     (void)close(slot_fd);
-    return keeper < 0 ? EX_OSERR : wait_for_command(program, keeper, ANY_SENDER, stays);
+    return keeper < 0 ? EX_OSERR : wait_for_keeper(program, keeper, stays);
 }
 
 /* Print which limit has refused, and return the exit status. `exhausted` is a rate limit that
@@ -358,6 +363,17 @@ static int acquire_slot(slotshare *handle, const struct settings *settings, unsi
                                  NO_CANCEL_FD);
 }
 
+/* Start the command, or print an error of the library. `acquired` is the result of acquire_slot().
+ * Return the exit status. */
+static int start_command_if_acquired(const struct command *self, char **command, slotshare *handle,
+                                     int acquired, bool *stays) {
+    const int slot_fd = acquired == SLOTSHARE_OK ? slotshare_keep_fd(handle) : acquired;
+    if (slot_fd < 0) { /* an error of either call */
+        return command_print_library_error(self->program, slot_fd, "");
+    }
+    return start_command(self->program, command, handle, slot_fd, stays);
+}
+
 /* Run the command in a slot, and close the handle. */
 static int run_in_slot(const struct command *self, slotshare *handle,
                        const struct settings *settings, char **command) {
@@ -378,18 +394,13 @@ static int run_in_slot(const struct command *self, slotshare *handle,
     const int result =
         acquire_slot(handle, settings, recipients, /* is_futile = */ exhausted != NULL, &slot);
 
-    /* Errors of the library are negative, whether they are from that call or from this one. */
-    const int fd_or_error = result == SLOTSHARE_OK ? slotshare_keep_fd(handle) : result;
-
     int status;
     if (result == SLOTSHARE_FULL || result == SLOTSHARE_ERECIPIENTS) {
         /* report_refusal() would explain `exhausted` for one recipient, which may fit where
          * several do not. */
         status = report_refusal(self, handle, recipients > 1 ? NULL : exhausted);
-    } else if (fd_or_error < 0) {
-        status = command_print_library_error(self->program, fd_or_error, "");
     } else {
-        status = start_command(self->program, command, handle, fd_or_error, &stays);
+        status = start_command_if_acquired(self, command, handle, result, &stays);
     }
 
     if (stays) {
