@@ -35,7 +35,7 @@ struct control {
         bool listing;   /* it is under way */
         uint32_t next;  /* the index at which it continues */
         uint32_t shift; /* rate limits with less than 2^shift in use are left out */
-        uint32_t above; /* how many have competed for a place: see compete_for_place() */
+        uint32_t above; /* how many have competed for a place: see visit_busy.c */
         uint32_t half;  /* how many had at least half of 2^shift in use */
         uint32_t used;  /* how many were in use, and not contended */
     } busy_rates;
