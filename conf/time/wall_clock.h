@@ -10,7 +10,7 @@
  *   itself, in daemon->changes.clock_offset. The coordinator publishes the resulting day and minute
  *   in conf_changes, so that all members have the same limits. Each member also sets the minute for
  *   `hours` itself, so that a limit closes even without a coordinator.
- * - On a single host, when a jump of the clock has lasted for a day (reload.c,
+ * - On a single host, when a jump of the clock has lasted for a day (host_clock.c,
  *   header.clock_offset).
  *
  * wall_time() converts from clock_boot() to the time of day, and wall_to_boot_time() converts back.
