@@ -49,7 +49,7 @@ struct node_limit {
 
 /** The limits of a counter according to all rule sets and its throttle: the inputs of its cap.
  * `line`, `until`, lower_limit_is_pending, ceiling_limit, `scope` and `reply` do not enter the cap,
- * but describe the limit for monitoring. A table at the show_...() functions lists which source
+ * but describe the limit for monitoring. A table in caps_setup.c lists which source
  * has precedence. */
 struct counter_setup {
     struct node_limit now;
@@ -127,6 +127,13 @@ bool caps_get_counter_setup(const struct segment *segment, const char *name,
 /** As caps_get_counter_setup(), and also return the counter's rule in the active set. */
 bool caps_get_setup_and_rule(const struct segment *segment, const char *name,
                              struct ruleset_match *match, struct counter_setup *setup);
+
+/** During a commit, return how much of a granted share outlives the change to the set in force, or
+ * RESTART_FROM_BASE_SHARE. */
+uint32_t caps_share_kept_after_change(const struct segment *segment,
+                                      const struct counter_setup *setup, const char *name,
+                                      uint32_t share);
+#define RESTART_FROM_BASE_SHARE CAP_UNLIMITED
 
 /** Return the cap of a counter at its base share, but at most its cap under the pending rule
  * set. */

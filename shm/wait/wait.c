@@ -9,6 +9,7 @@
  * which it has its turn (FUTEX_WAIT_BITSET), so that a release can wake a waiter of one
  * particular round. A `value` in this file is a copy of that word.
  *
+ * retry.c serves the callers that do not wait.
  * The two other futexes of the segment are at the end: one wakes the queues, and one the bridge.
  */
 #include "shm/wait/wait.h"
@@ -22,23 +23,7 @@
 #include "shm/table/counter.h"
 #include "shm/table/hot.h"
 #include "shm/wait/fairness.h"
-
-/* counter.wait: {step:19, round:8, flags:5}. Each wake-up adds a step. */
-enum {
-    ROUND_UNIT = 32,
-    ROUNDS = 256,
-    STEP_UNIT = ROUND_UNIT * ROUNDS,
-    QUEUE_FLAGS = WAIT_QUEUES | WAIT_NEXT,
-    FLAGS_MASK = ROUND_UNIT - 1, /* the whole field, unlike WAIT_ALL, which lacks WAIT_NEXT */
-    FUTEX_BITS = 32,             /* in the set of a ..._BITSET operation */
-};
-
-/* Short times in this file are in quarters of a millisecond. */
-enum {
-    QUARTERS_PER_MS = 4,
-    QUARTERS_PER_S = 1000 * QUARTERS_PER_MS,
-    NS_PER_MS = 1000000,
-};
+#include "shm/wait/wait_internal.h"
 
 /* A system with 32 bits can have a time_t of 64. Only this call takes such a timeout there. */
 #if defined(SYS_futex_time64) && __SIZEOF_POINTER__ == 4
@@ -96,32 +81,6 @@ static uint32_t rounds_until_turn(const struct counter *counter, uint32_t value,
     return was_served_in_earlier_round(counter, value, pass) ? THIS_ROUND : NEXT_ROUND;
 }
 
-/* Return CLOCK_MONOTONIC in quarters of a millisecond. */
-static uint64_t now_in_quarter_ms(void) {
-    struct timespec now;
-    (void)clock_gettime(CLOCK_MONOTONIC, &now);
-    return (uint64_t)now.tv_sec * QUARTERS_PER_S +
-           (uint64_t)now.tv_nsec * QUARTERS_PER_MS / NS_PER_MS;
-}
-
-static struct timespec to_timespec(uint64_t quarters) {
-    return (struct timespec){.tv_sec = (time_t)(quarters / QUARTERS_PER_S),
-                             .tv_nsec =
-                                 (long)(quarters % QUARTERS_PER_S) * NS_PER_MS / QUARTERS_PER_MS};
-}
-
-/* counter.retry_at has the last 16 bits of a time in quarters of a millisecond, or NO_RETRY. */
-enum { NO_RETRY = 0 };
-
-static uint16_t encode_retry_time(uint16_t time) {
-    return time != NO_RETRY ? time : 1;
-}
-
-/* Return how long after `from` the time `to` is; negative: it is earlier. The times may wrap. */
-static int16_t retry_time_difference(uint16_t to, uint16_t from) {
-    return (int16_t)(to - from);
-}
-
 uint32_t wait_register(struct counter *counter, uint32_t flag) {
     uint32_t value = atomic_fetch_or_explicit(&counter->wait, flag, memory_order_seq_cst) | flag;
 
@@ -138,32 +97,6 @@ void wait_cancel_claim_of_next_slot(struct counter *counter, uint32_t since) {
            !atomic_compare_exchange_weak_explicit(&counter->wait, &value,
                                                   value & ~(uint32_t)WAIT_NEXT,
                                                   memory_order_relaxed, memory_order_relaxed)) {
-    }
-}
-
-/* Pause, and so leave the slot free, if a caller that does not wait will try again before the next
- * release is expected. The time between releases is estimated from their number since the waiter
- * arrived. */
-static void leave_slot_for_nonblocking_caller(struct counter *counter, const struct wait_turn *turn,
-                                              uint32_t value) {
-    uint16_t retry_at = atomic_load_explicit(&counter->retry_at, memory_order_relaxed);
-    if (retry_at == NO_RETRY) {
-        return;
-    }
-
-    const uint64_t now = now_in_quarter_ms();
-    const uint32_t releases = (value - turn->first) / STEP_UNIT;
-    const uint64_t between_releases = (now - turn->since) / (releases != 0 ? releases : 1);
-    const int16_t until_retry = retry_time_difference(retry_at, (uint16_t)now);
-    if (until_retry <= 0 || (uint64_t)until_retry > between_releases) {
-        return;
-    }
-
-    /* Only the waiter that clears the announcement pauses. relaxed: this decides nothing else */
-    if (atomic_compare_exchange_strong_explicit(&counter->retry_at, &retry_at, NO_RETRY,
-                                                memory_order_relaxed, memory_order_relaxed)) {
-        const struct timespec pause = to_timespec((uint64_t)until_retry + 1);
-        (void)nanosleep(&pause, NULL);
     }
 }
 
@@ -199,7 +132,7 @@ bool wait_sleep(struct counter *counter, uint32_t *value, const struct wait_pass
     }
 
     *value = after; /* other releases may have woken other waiters during this sleep */
-    leave_slot_for_nonblocking_caller(counter, turn, *value);
+    wait_leave_slot_for_retry(counter, turn, *value);
     return true;
 }
 
@@ -449,52 +382,6 @@ bool wait_may_bypass_waiters(const struct counter *counter, struct wait_pass *pa
 
     wait_record_served(counter, pass);
     return true;
-}
-
-/* Note a refusal, and set pass->pause to the time since the last one at this counter. A pause of 0
- * is unknown, so a measured one is at least 1. */
-static void measure_pause(struct wait_pass *pass, const struct counter *counter, uint64_t now) {
-    if (pass->refused != counter) {
-        pass->pause = 0;
-    } else if (pass->tried != 0) {
-        const uint64_t rounding = now == pass->tried ? 1 : 0;
-        pass->pause = now - pass->tried + rounding;
-    }
-    pass->refused = counter;
-    pass->tried = now;
-}
-
-/* Of several callers that announce a retry, the one that comes first is kept. */
-static bool replaces_announcement(uint16_t retry_at, uint16_t announced, uint16_t now) {
-    if (announced == NO_RETRY) {
-        return true;
-    }
-
-    const bool has_passed = retry_time_difference(announced, now) <= 0;
-    return has_passed || retry_time_difference(retry_at, announced) < 0;
-}
-
-void wait_announce_retry(struct counter *counter, struct wait_pass *pass) {
-    enum { PAUSE_MAX = 4000 * QUARTERS_PER_MS };
-
-    /* relaxed, here and below: affects only the order of callers */
-    if (!(atomic_load_explicit(&counter->wait, memory_order_relaxed) & WAIT_SLEEPERS)) {
-        return;
-    }
-
-    /* The caller's next pause is assumed to be as long as its last one. */
-    const uint64_t now = now_in_quarter_ms();
-    measure_pause(pass, counter, now);
-    if (pass->pause == 0 || pass->pause > PAUSE_MAX) {
-        return;
-    }
-
-    const uint16_t announced = atomic_load_explicit(&counter->retry_at, memory_order_relaxed);
-    const uint16_t retry_at = (uint16_t)(now + pass->pause);
-    if (replaces_announcement(retry_at, announced, (uint16_t)now)) {
-        atomic_store_explicit(&counter->retry_at, encode_retry_time(retry_at),
-                              memory_order_relaxed);
-    }
 }
 
 /* ---- doorbells ------------------------------------------------------------------------------- */
