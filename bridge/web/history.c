@@ -12,99 +12,26 @@
  * series with the lowest one. The totals of counters without a series are remembered too, to notice
  * when they become active.
  *
- * The hours, but not the latest samples, are stored as text across restarts ("as text", below).
+ * history_sample.c takes the samples, history_text.c stores the hours, and history_json.c shows
+ * them.
  */
 #include "bridge/web/history.h"
 
-#include <inttypes.h>
-#include <pthread.h>
 #include <stdbool.h>
-#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <time.h>
 
 #include "base/macros.h"
+#include "bridge/web/history_state.h"
 #include "conf/base/sender.h"
-#include "shm/util/text.h"
 
 enum {
     STEP_MAX_S = 600, /* a longer time between two samples means that the clock was set */
-    HOUR_S = 3600,
-    RECENT_SAMPLES = 60,   /* the samples that each series keeps for the small charts */
-    STORE_SAMPLES = 60,    /* the history is stored after so many samples */
-    RECENT_COUNTERS = 100, /* the most counters of a snapshot that get such charts */
-    NEW_HOURS = 24, /* for so long, a new series is also judged by its counter's earlier totals */
-    SEEN_ENTRIES = 1 << 20, /* of history.seen */
+    NEW_HOURS = 24,   /* for so long, a new series is also judged by its counter's earlier totals */
     DELAY_SHIFT = 32, /* a score has the delays in its upper half, and the connections below */
 };
 
-/* A series stores the index of its counter in the segment with 1 added, so that 0 means unknown. */
-#define ENCODE_INDEX(index) ((index) + 1)
-
-enum {
-    INDEX_UNKNOWN = 0, /* in series.encoded_index */
-    NEVER_USED = 0,    /* in series.used_hour: before any real hour */
-};
-
-/* What one limit did in one hour. */
-struct hour {
-    uint32_t sent, refused; /* connections of this host */
-    uint32_t longest_wait_ms;
-    uint32_t full_s; /* for how long the limit was full, or delayed mail */
-};
-
-/* The history of one counter. */
-struct series {
-    char name[SLOTSHARE_COUNTER_MAX + 1];
-    int limit;                /* the counter's limit; negative: it never had one */
-    uint64_t takes, refusals; /* the baseline: the counter's totals that the hours include */
-    uint64_t used_hour;       /* when it was last used or full under a limit, or NEVER_USED */
-    uint64_t score;           /* retention_score() of the whole week */
-    uint64_t prior_score;     /* retention_score() of its counter's totals when it was added */
-    uint64_t added_hour;
-    struct hour hour[HISTORY_HOURS]; /* by the number of the hour % HISTORY_HOURS */
-    uint32_t encoded_index;          /* ENCODE_INDEX() of its counter, or INDEX_UNKNOWN */
-    struct recent {
-        uint32_t sample;            /* the number of the sample, from 1; 0: none */
-        uint32_t refused;           /* since the previous sample */
-        int in_use, cluster_in_use; /* negative: unknown */
-    } recent[RECENT_SAMPLES];       /* the latest samples, by their number % RECENT_SAMPLES */
-};
-
-struct history {
-    struct history_storage storage;
-    /* Held while the text is made and stored, so that an older text cannot replace a newer one. */
-    pthread_mutex_t store_lock;
-    pthread_mutex_t lock; /* guards what follows */
-
-    uint64_t first_s, latest_s; /* the times of the first and the latest sample; 0: there is none */
-    uint64_t step_s;       /* between the last two samples; 0: they did not follow each other */
-    struct series *victim; /* the series to replace next; NULL: not known */
-    uint32_t samples;      /* since the bridge has started, and so the number of the latest one */
-
-    /* The longest waits on any node, for counters that the present sample has not reached yet. */
-    struct cluster_wait {
-        char counter[SLOTSHARE_COUNTER_MAX + 1];
-        int64_t longest_ms;
-    } wait[PROBLEMS_MAX];
-    size_t waits;
-
-    size_t series_count;
-    struct series *series[HISTORY_COUNTERS]; /* sorted by name; they point into `pool` */
-    struct series pool[HISTORY_COUNTERS];    /* the system provides only the memory that is used */
-
-    /* The totals of counters without a series at the last sample, by their index % SEEN_ENTRIES. */
-    struct seen {
-        uint32_t name_hash, takes, refusals;
-    } seen[SEEN_ENTRIES];
-};
-
 /* ---- series and their hours ---- */
-
-static uint64_t present_hour(const struct history *history) {
-    return history->latest_s / HOUR_S;
-}
 
 /* Call this when the ranks of series change, so that the victim is searched for again. */
 static void forget_victim(struct history *history) {
@@ -188,11 +115,11 @@ static int compare_name(const void *name, const void *series) {
     return strcmp(name, (*(struct series *const *)series)->name);
 }
 
-static void history_sort_series(struct history *history) {
+void history_sort_series(struct history *history) {
     qsort(history->series, history->series_count, sizeof(struct series *), compare_series_by_name);
 }
 
-static struct series *history_find_series(const struct history *history, const char *name) {
+struct series *history_find_series(const struct history *history, const char *name) {
     struct series *const *found = bsearch(name, history->series, history->series_count,
                                           sizeof(struct series *), compare_name);
 
@@ -228,13 +155,13 @@ static struct series *find_eviction_victim(struct history *history) {
     return victim;
 }
 
-static bool history_has_free_series(const struct history *history) {
+bool history_has_free_series(const struct history *history) {
     return history->series_count < HISTORY_COUNTERS;
 }
 
 /* Return an empty series, if history_has_free_series(). The caller must name it, and sort the
  * series. */
-static struct series *history_take_free_series(struct history *history) {
+struct series *history_take_free_series(struct history *history) {
     history->series[history->series_count] = &history->pool[history->series_count];
     history->series_count++;
     return history->series[history->series_count - 1];
@@ -420,406 +347,4 @@ void history_add(struct history *history, const struct slotshare_counter_stat *s
                                 ? history->latest_s / HOUR_S
                                 : series->used_hour;
     }
-}
-
-/* ---- as text ----
- *
- * Each line is a letter and numbers, separated by single spaces. Other lines are ignored.
- *
- *     w FIRST_S LATEST_S                             the times of the samples
- *     c LIMIT TAKES REFUSALS USED_HOUR NAME          a series that has a limit
- *     h PLACE SENT REFUSED LONGEST_WAIT_MS FULL_S    an hour of that series, unless it is empty
- *
- * PLACE is the index of the hour in its ring.
- */
-
-/* Each kind of line: the letter for the parser, and the format for the writer. */
-#define TIMES_LINE 'w'
-#define TIMES_FORMAT "w %" PRIu64 " %" PRIu64 "\n"
-#define SERIES_LINE 'c'
-#define SERIES_FORMAT "c %d %" PRIu64 " %" PRIu64 " %" PRIu64 " %s\n"
-#define HOUR_LINE 'h'
-#define HOUR_FORMAT "h %u %u %u %u %u\n"
-
-/* The positions of the numbers in each kind of line. */
-enum { TIMES_FIRST, TIMES_LATEST };
-enum { SERIES_LIMIT, SERIES_TAKES, SERIES_REFUSALS, SERIES_USED_HOUR, SERIES_NUMBERS };
-enum { HOUR_PLACE, HOUR_SENT, HOUR_REFUSED, HOUR_LONGEST_WAIT, HOUR_FULL, HOUR_NUMBERS };
-
-static void write_series(FILE *out, const struct series *series) {
-    fprintf(out, SERIES_FORMAT, series->limit, series->takes, series->refusals, series->used_hour,
-            series->name);
-
-    for (unsigned i = 0; i < HISTORY_HOURS; i++) {
-        const struct hour *hour = &series->hour[i];
-        if (memcmp(hour, &(struct hour){0}, sizeof *hour) != 0) {
-            fprintf(out, HOUR_FORMAT, i, hour->sent, hour->refused, hour->longest_wait_ms,
-                    hour->full_s);
-        }
-    }
-}
-
-char *history_serialize(struct history *history) {
-    char *text = NULL;
-    size_t size = 0;
-    FILE *out = open_memstream(&text, &size);
-    if (out == NULL) {
-        return NULL;
-    }
-
-    (void)pthread_mutex_lock(&history->lock);
-    fprintf(out, TIMES_FORMAT, history->first_s, history->latest_s);
-    for (size_t i = 0; i < history->series_count; i++) {
-        if (history->series[i]->limit >= 0) {
-            write_series(out, history->series[i]);
-        }
-    }
-    (void)pthread_mutex_unlock(&history->lock);
-
-    if (fclose(out) != 0) {
-        free(text);
-        return NULL;
-    }
-    return text;
-}
-
-/* Return the most numbers that a line of this kind has. */
-static size_t numbers_in_line(const char *line) {
-    return *line == HOUR_LINE ? HOUR_NUMBERS : SERIES_NUMBERS;
-}
-
-/* Return true if a space, which precedes each number, is at `rest` and before the line's `end`. */
-static bool is_at_separator(const char *rest, const char *end) {
-    return rest < end && *rest == ' ';
-}
-
-/* Copy the name of a "c" line, which is after the space at `rest`, and ends at `end`. */
-static void restore_name(struct series *series, const char *rest, const char *end) {
-    const int name_length = (int)(end - rest - 1);
-
-    (void)snprintf(series->name, sizeof series->name, "%.*s", name_length, rest + 1);
-}
-
-static bool times_are_valid(uint64_t first_s, uint64_t latest_s) {
-    return first_s <= latest_s && latest_s <= UINT32_MAX;
-}
-
-/* Take a series for a "c" line, which has a name after its numbers if `has_name`.
- * @return NULL: the line is invalid, or the table is full */
-static struct series *allocate_stored_series(struct history *history, uint64_t limit,
-                                             bool has_name) {
-    if (!has_name || limit > INT32_MAX || !history_has_free_series(history)) {
-        return NULL;
-    }
-    return history_take_free_series(history);
-}
-
-/* Fill an empty history from stored text, which is not trusted. An invalid line is skipped, and
- * with a series so are its hours. A last line without a newline is ignored. */
-static void restore_from_text(struct history *history, const char *text) {
-    struct series *series = NULL; /* the one that the following "h" lines belong to */
-    const char *line = text;
-
-    while (true) {
-        const char *end = strchr(line, '\n');
-        if (end == NULL) {
-            break;
-        }
-
-        /* Read the numbers after the letter that begins the line. Missing ones are 0. */
-        uint64_t number[HOUR_NUMBERS] = {0};
-        const char *rest = line + 1;
-        for (size_t i = 0; i < numbers_in_line(line) && is_at_separator(rest, end); i++) {
-            char *after = NULL;
-            number[i] = strtoull(rest, &after, 10);
-            rest = after;
-        }
-
-        /* Store them as the kind of line demands. Of a series, `rest` now has the name. */
-        if (*line == TIMES_LINE && times_are_valid(number[TIMES_FIRST], number[TIMES_LATEST])) {
-            history->first_s = number[TIMES_FIRST];
-            history->latest_s = number[TIMES_LATEST];
-        } else if (*line == SERIES_LINE) {
-            series =
-                allocate_stored_series(history, number[SERIES_LIMIT], /* has_name = */ rest < end);
-            if (series != NULL) {
-                *series = (struct series){.limit = (int)number[SERIES_LIMIT],
-                                          .takes = number[SERIES_TAKES],
-                                          .refusals = number[SERIES_REFUSALS],
-                                          .used_hour = number[SERIES_USED_HOUR]};
-                restore_name(series, rest, end);
-            }
-        } else if (*line == HOUR_LINE && series != NULL && number[HOUR_PLACE] < HISTORY_HOURS) {
-            series->hour[number[HOUR_PLACE]] =
-                (struct hour){.sent = (uint32_t)number[HOUR_SENT],
-                              .refused = (uint32_t)number[HOUR_REFUSED],
-                              .longest_wait_ms = (uint32_t)number[HOUR_LONGEST_WAIT],
-                              .full_s = (uint32_t)number[HOUR_FULL]};
-        }
-        line = end + 1;
-    }
-
-    history_sort_series(history);
-}
-
-void history_store(struct history *history) {
-    if (history == NULL) {
-        return;
-    }
-
-    (void)pthread_mutex_lock(&history->store_lock);
-    char *text = history_serialize(history);
-    if (text != NULL) {
-        history->storage.store(history->storage.arg, text);
-    }
-    (void)pthread_mutex_unlock(&history->store_lock);
-    free(text);
-}
-
-struct history *history_open(struct history_storage storage) {
-    struct history *history = calloc(1, sizeof *history);
-    if (history == NULL) {
-        return NULL;
-    }
-
-    (void)pthread_mutex_init(&history->store_lock, NULL);
-    (void)pthread_mutex_init(&history->lock, NULL);
-    history->storage = storage;
-    restore_from_text(history, storage.text != NULL ? storage.text : "");
-    return history;
-}
-
-/* ---- samples of the segment, with the waits on other nodes ---- */
-
-void history_lock_and_begin_sample(struct history *history, const struct problem_list *cluster) {
-    (void)pthread_mutex_lock(&history->lock);
-    history_begin_sample(history, (uint64_t)time(NULL));
-
-    history->waits = 0;
-    for (const struct problem *row = cluster->row; row < cluster->row + cluster->count; row++) {
-        if (strcmp(row->kind, PROBLEM_WAITS) == 0) {
-            struct cluster_wait *wait = &history->wait[history->waits++];
-            memcpy(wait->counter, row->about, sizeof wait->counter);
-            wait->longest_ms = row->wait_ms;
-        }
-    }
-}
-
-void history_sample_counter(struct history *history, const struct slotshare_counter_stat *stat) {
-    for (struct cluster_wait *wait = history->wait; wait < history->wait + history->waits; wait++) {
-        if (strcmp(wait->counter, stat->name) == 0) {
-            /* Mail waits for this limit on some node. Add that to the sample, and remove the wait
-             * from the list. */
-            struct slotshare_counter_stat with_wait = *stat;
-            with_wait.waiting = 1;
-            with_wait.longest_wait_ms = wait->longest_ms;
-            history->waits--;
-            *wait = history->wait[history->waits];
-            history_add(history, &with_wait);
-            return;
-        }
-    }
-    history_add(history, stat);
-}
-
-/* Add a wait for a limit that has no counter in this segment. It is sampled as a counter that is
- * full, with the index 0 and totals of 0. That sets the baseline to 0, from which the counter will
- * count if it appears here later. Without a series, it also overwrites history->seen[0]. */
-static void add_remote_wait(struct history *history, const struct cluster_wait *wait,
-                            const struct slotshare_explanation *found) {
-    struct slotshare_counter_stat stat = {.limit = found->counter[0].limit,
-                                          .cluster_in_use = -1, /* unknown */
-                                          .waiting = 1,
-                                          .longest_wait_ms = wait->longest_ms};
-
-    memcpy(stat.name, found->counter[0].counter, sizeof stat.name);
-    history_add(history, &stat);
-}
-
-/* Add the waits that are still in the list, whose counters only other nodes have.
- * @param found  space for the limit of one counter */
-static void add_remaining_waits(struct history *history, slotshare *segment,
-                                struct slotshare_explanation *found) {
-    for (size_t i = 0; i < history->waits; i++) {
-        const struct cluster_wait *wait = &history->wait[i];
-        if (slotshare_explain_counter(segment, wait->counter, found) == SLOTSHARE_OK) {
-            add_remote_wait(history, wait, found);
-        }
-    }
-}
-
-void history_end_sample_and_unlock(struct history *history, slotshare *segment) {
-    struct slotshare_explanation found;
-
-    if (segment != NULL) {
-        add_remaining_waits(history, segment, &found);
-    }
-
-    const bool must_store = history->samples % STORE_SAMPLES == 0;
-    (void)pthread_mutex_unlock(&history->lock);
-    if (must_store) {
-        history_store(history);
-    }
-}
-
-/* ---- as JSON ---- */
-
-static json_t *hour_json(const struct hour *hour) {
-    /* clang-format off */
-    return json_pack("{s:I, s:I, s:I, s:I}",
-                     "sent", (json_int_t)hour->sent,
-                     "refused", (json_int_t)hour->refused,
-                     "longest_wait_ms", (json_int_t)hour->longest_wait_ms,
-                     "full_s", (json_int_t)hour->full_s);
-    /* clang-format on */
-}
-
-/* Add up the hours from `first` to `last`.
- * @param by_hour  an array that gets each of them, or NULL */
-static struct hour sum_hourly_history(const struct series *series, uint64_t first, uint64_t last,
-                                      json_t *by_hour) {
-    struct hour sum = {0};
-
-    for (uint64_t i = first; i <= last; i++) {
-        const struct hour *hour = &series->hour[i % HISTORY_HOURS];
-        sum.sent += hour->sent;
-        sum.refused += hour->refused;
-        sum.full_s += hour->full_s;
-        sum.longest_wait_ms = MAX(hour->longest_wait_ms, sum.longest_wait_ms);
-
-        if (by_hour != NULL) {
-            json_t *item = hour_json(hour);
-            (void)json_object_set_new(item, "at", json_integer((json_int_t)i * HOUR_S));
-            (void)json_array_append_new(by_hour, item);
-        }
-    }
-    return sum;
-}
-
-/* A series, and the sum of the hours that were asked for. */
-struct series_sum {
-    const struct series *series;
-    struct hour hour;
-};
-
-/* Sort in descending order: by refusals, then by the time at the limit, then by connections. */
-static int compare_by_refusals(const void *left, const void *right) {
-    const struct hour *a = &((const struct series_sum *)left)->hour;
-    const struct hour *b = &((const struct series_sum *)right)->hour;
-
-    if (a->refused != b->refused) {
-        return a->refused < b->refused ? 1 : -1;
-    }
-    if (a->full_s != b->full_s) {
-        return a->full_s < b->full_s ? 1 : -1;
-    }
-    return (a->sent < b->sent) - (a->sent > b->sent);
-}
-
-/* Add up the hours from `first` to `last` of each series that has a limit.
- * @param only_name  only of the series with this name; NULL: of all
- * @param by_hour    as in sum_hourly_history()
- * @return the number of entries in `sums` */
-static size_t sum_series(const struct history *history, const char *only_name, uint64_t first,
-                         uint64_t last, json_t *by_hour, struct series_sum *sums) {
-    size_t count = 0;
-
-    for (size_t i = 0; i < history->series_count; i++) {
-        if (history->series[i]->limit < 0) {
-            continue;
-        }
-        if (only_name == NULL || strcmp(history->series[i]->name, only_name) == 0) {
-            sums[count].series = history->series[i];
-            sums[count].hour = sum_hourly_history(history->series[i], first, last, by_hour);
-            count++;
-        }
-    }
-    return count;
-}
-
-json_t *history_json(struct history *history, unsigned hours, const char *counter) {
-    if (history == NULL) {
-        return NULL;
-    }
-    struct series_sum *sums = calloc(HISTORY_COUNTERS, sizeof *sums);
-    if (sums == NULL) {
-        return NULL;
-    }
-
-    const bool is_single = counter != NULL && *counter != '\0';
-    json_t *list = json_array();
-    json_t *by_hour = is_single ? json_array() : NULL;
-
-    (void)pthread_mutex_lock(&history->lock);
-    const uint64_t last = present_hour(history);
-    const uint64_t first_wanted = last >= hours ? last - hours + 1 : 0;
-    const uint64_t first = MAX(first_wanted, history->first_s / HOUR_S);
-
-    const size_t count =
-        sum_series(history, is_single ? counter : NULL, first, last, by_hour, sums);
-    qsort(sums, count, sizeof *sums, compare_by_refusals);
-
-    for (size_t i = 0; i < count; i++) {
-        json_t *item = hour_json(&sums[i].hour);
-        (void)json_object_set_new(item, "name", text_to_json_string(sums[i].series->name));
-        (void)json_object_set_new(item, "limit", json_integer(sums[i].series->limit));
-        if (is_single) {
-            (void)json_object_set(item, "hours", by_hour);
-        }
-        (void)json_array_append_new(list, item);
-    }
-    const uint64_t since = MAX(history->first_s, first * HOUR_S);
-    (void)pthread_mutex_unlock(&history->lock);
-
-    free(sums);
-    json_decref(by_hour);
-    return json_pack("{s:I, s:o}", "since", (json_int_t)since, "counters", list);
-}
-
-/* Return a new object with one array for each small chart, the oldest sample first. A sample that
- * the series has missed, or an unknown value, is null. */
-static json_t *recent_samples_json(const struct history *history, const struct series *series) {
-    enum { IN_USE, CLUSTER_IN_USE, REFUSED, CHARTS };
-    json_t *list[CHARTS] = {json_array(), json_array(), json_array()};
-    const uint32_t last = history->samples;
-    const uint32_t first = last > RECENT_SAMPLES ? last - RECENT_SAMPLES + 1 : 1;
-
-    for (uint32_t i = first; i <= last; i++) {
-        const struct recent *recent = &series->recent[i % RECENT_SAMPLES];
-        const json_int_t value[CHARTS] = {[IN_USE] = recent->in_use,
-                                          [CLUSTER_IN_USE] = recent->cluster_in_use,
-                                          [REFUSED] = recent->refused};
-        for (size_t j = 0; j < CHARTS; j++) {
-            const bool is_known = recent->sample == i && value[j] >= 0;
-            (void)json_array_append_new(list[j], is_known ? json_integer(value[j]) : json_null());
-        }
-    }
-    return json_pack("{s:o, s:o, s:o}", "in_use", list[IN_USE], "cluster_in_use",
-                     list[CLUSTER_IN_USE], "refused", list[REFUSED]);
-}
-
-static void add_recent_samples_json(const struct history *history, const char *counter,
-                                    json_t *counters) {
-    char name[TEXT_ESCAPED(SLOTSHARE_COUNTER_MAX)];
-    const struct series *series = history_find_series(history, counter);
-
-    if (series != NULL) {
-        text_escape(name, sizeof name, series->name); /* a key must be UTF-8 */
-        (void)json_object_set_new(counters, name, recent_samples_json(history, series));
-    }
-}
-
-json_t *history_recent_json(struct history *history, const struct snapshot *snapshot,
-                            const char *counter) {
-    json_t *counters = json_object();
-
-    if (history != NULL) {
-        (void)pthread_mutex_lock(&history->lock);
-        for (size_t i = 0; i < snapshot->counters && i < RECENT_COUNTERS; i++) {
-            add_recent_samples_json(history, snapshot->counter[i].stat.name, counters);
-        }
-        add_recent_samples_json(history, counter, counters);
-        (void)pthread_mutex_unlock(&history->lock);
-    }
-    return json_pack("{s:i, s:o}", "interval_ms", (int)HISTORY_SAMPLE_MS, "counters", counters);
 }

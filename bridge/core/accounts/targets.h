@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * The working state of one division of a counter, which allocate.c and targets.c share.
+ * The working state of one division of a counter, which allocate.c, calm.c and targets.c share.
  */
 #include "bridge/core/internal.h"
 
@@ -30,6 +30,12 @@ struct table {
     int64_t holdable;   /* free slots under a lower limit and the ceiling; NO_CAP: neither */
     bool recalls_loans; /* loans under a lower limit end: a member lacks its proposal */
 };
+
+/** Return true if the member certainly has a session. One that was just admitted may not know that
+ * yet. */
+static inline bool has_confirmed_session(const struct peer *peer) {
+    return peer->lead.state == PEER_LIVE && peer->lead.reported;
+}
 
 static inline bool has_reported(const struct account_entry *entry) {
     return entry->limit >= 0;
@@ -82,3 +88,10 @@ int account_sort_demands(struct table *table, uint64_t start,
  * `total`. */
 void account_compute_target_shares(const struct core *core, uint64_t now, struct account *account,
                                    struct table *table);
+
+/* ---- calm.c ---- */
+
+/** If the account has been calm for long enough, set the targets to the base shares, or drop it.
+ * @return true: it was dropped */
+bool account_wind_down_if_calm(struct core *core, uint64_t now, struct account *account,
+                               struct table *table);
