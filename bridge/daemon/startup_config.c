@@ -15,7 +15,7 @@
 #include <string.h>
 
 #include "bridge/daemon/base/last_good.h"
-#include "bridge/daemon/config/propose.h"
+#include "bridge/daemon/config/reload.h"
 #include "bridge/daemon/driver/commit.h"
 #include "bridge/daemon/driver/override_list.h"
 #include "bridge/daemon/overrides/auto_join.h"

@@ -20,7 +20,7 @@
 #include "base/macros.h"
 #include "bridge/daemon/audit/write.h"
 #include "bridge/daemon/base/members.h"
-#include "bridge/daemon/config/propose.h"
+#include "bridge/daemon/config/pending.h"
 #include "conf/backoff/policy.h"
 #include "shm/monitor/bridge_reply.h"
 

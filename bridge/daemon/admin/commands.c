@@ -22,6 +22,7 @@
 #include "bridge/daemon/base/members.h"
 #include "bridge/daemon/config/propose.h"
 #include "bridge/daemon/config/push.h"
+#include "bridge/daemon/config/reload.h"
 #include "bridge/daemon/driver/core_actions.h"
 #include "bridge/daemon/driver/override_list.h"
 #include "bridge/daemon/overrides/operator_requests.h"

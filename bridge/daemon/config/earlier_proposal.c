@@ -18,6 +18,7 @@
 #include "bridge/daemon/config/earlier_proposal.h"
 
 #include "bridge/daemon/config/propose.h"
+#include "bridge/daemon/config/reload.h"
 #include "bridge/daemon/driver/commit.h"
 
 enum {

@@ -6,7 +6,7 @@
  */
 #include "bridge/daemon/config/follow.h"
 #include "bridge/daemon/base/last_good.h"
-#include "bridge/daemon/config/propose.h"
+#include "bridge/daemon/config/reload.h"
 
 enum { POLL_MS = 5000 };
 

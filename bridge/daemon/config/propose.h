@@ -1,7 +1,16 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
-/** Load the configuration file while the bridge runs, and propose it to the members. */
+/** Propose a configuration to the members. */
 #include "bridge/daemon/internal.h"
+
+/** How far the pending configuration has come. */
+enum stage {
+    STAGE_SETTLED,   /**< nothing is pending */
+    STAGE_PROPOSED,  /**< the pending configuration can be replaced or withdrawn */
+    STAGE_PROMISED,  /**< it is stored as a promise, and only its commit can follow */
+    STAGE_OVERTAKEN, /**< others have committed it, beyond a promise that stays stored until then */
+};
+enum stage daemon_pending_config_stage(const struct daemon *daemon);
 
 /** Result of loading a file. */
 enum reload_result {
@@ -24,39 +33,10 @@ struct reload_outcome {
     char certificates_error[1000];
     struct conf_note note; /**< of changes: the user that has made all of this difference */
 };
-/** Refuse what cannot change while the cluster runs, and a file that loses all limits, unless
- * `no_limits` is true. */
-void daemon_validate_config_change(const struct daemon *daemon, const struct config_version *file,
-                                   bool no_limits, struct conf_errors *errors);
-/** Log the settings of a file that are valid, but probably a mistake. */
-void daemon_log_config_warnings(const struct daemon *daemon, const struct conf *conf);
-/** How to load the file. */
-struct reload_request {
-    /** An operator has asked for the reload. Then this node's own file is loaded, even if another
-     * member has sent one to use instead. */
-    bool asked;
-    bool no_limits; /**< load it even if it loses all limits */
-    bool own;       /**< the file will be sent to all members, so refuse one that is too large */
-};
-
-/** Load the configuration file and its certificates. */
-void daemon_reload(struct daemon *daemon, struct reload_request request,
-                   struct reload_outcome *outcome);
-
-/** Check the file, and say what it changes. The result is always RELOAD_REFUSED. */
-void daemon_reload_dry_run(struct daemon *daemon, bool no_limits, struct reload_outcome *outcome);
-/** Load the file, and only log the result. sender: of SIGHUP; NULL: no operator has asked */
-void daemon_reload_file(struct daemon *daemon, const struct conf_note *sender);
 /** @return a word for the result, e.g. "proposed". */
 const char *daemon_reload_result_name(enum reload_result result);
 /** Propose this config version. Takes ownership, except with RELOAD_LATER and RELOAD_REFUSED. */
 enum reload_result daemon_propose_config(struct daemon *daemon, struct config_version *file,
                                          struct conf_errors *errors);
-/** Load the file that a member has sent. After a commit, connect to its members, and load the file
- * that has waited for it. */
-void daemon_configs_reconcile(struct daemon *daemon);
-/** Check whether the pending configuration fits, and say what it waits for. */
-void daemon_configs_tick(struct daemon *daemon);
-/** List the members that a new node or a pending configuration waits for, each with the reason; ""
- * if none. */
-void daemon_describe_awaited_members(struct daemon *daemon, char *out, size_t size);
+/** Connect to the members of the committed and the pending configuration, and log a failure. */
+void daemon_connect_to_members(struct daemon *daemon);

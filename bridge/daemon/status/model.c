@@ -14,7 +14,7 @@
 #include <string.h>
 
 #include "bridge/daemon/base/members.h"
-#include "bridge/daemon/config/propose.h"
+#include "bridge/daemon/config/pending.h"
 #include "bridge/daemon/internal.h"
 #include "bridge/daemon/status/health_reports.h"
 

@@ -1,0 +1,325 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * Load the configuration file while the bridge runs: on a command, on SIGHUP, or when it changes.
+ *
+ * In a cluster, a reload has three steps. It reads and checks the file, which a pushed one may
+ * replace (push.c). It applies the settings that concern only this node. Then it proposes the file
+ * to the members (propose.c). If another configuration is promised, the file waits in
+ * configs.queued, and is read again after that commit.
+ *
+ * A single host has nobody to agree with, and loads the file straight into its segment.
+ */
+#include "bridge/daemon/config/reload.h"
+
+#include <errno.h>
+#include <stdlib.h>
+#include <string.h>
+#include <unistd.h>
+
+#include "base/macros.h"
+#include "bridge/daemon/audit/write.h"
+#include "bridge/daemon/base/config_diff.h"
+#include "bridge/daemon/base/last_good.h"
+#include "bridge/daemon/config/lower_limits.h"
+#include "bridge/daemon/config/push.h"
+#include "bridge/daemon/driver/commit.h"
+#include "bridge/daemon/driver/override_list.h"
+#include "conf/check/truncation.h"
+
+/* Return whether a file sets no limits, although those in force and the pending ones do. */
+static bool drops_all_limits(const struct daemon *daemon, const struct config_version *file) {
+    const struct configs *configs = &daemon->configs;
+    const struct conf *committed = configs->committed.conf;
+    const struct conf *pending = configs->pending.conf;
+
+    if (committed == NULL && pending == NULL) {
+        return false;
+    }
+    if (committed != NULL && !conf_would_lose_all_limits(committed, file->conf)) {
+        return false;
+    }
+    return pending == NULL || conf_would_lose_all_limits(pending, file->conf);
+}
+
+void daemon_validate_config_change(const struct daemon *daemon, const struct config_version *file,
+                                   bool no_limits, struct conf_errors *errors) {
+    const struct config_version *current = daemon_effective_config(daemon);
+    const struct conf *conf = file->conf;
+    const char *path = daemon->config_path;
+
+    if (!conf->clustered) {
+        config_error_add(
+            errors, path,
+            "the [cluster] section cannot be removed while the bridge runs: stop the bridge first");
+        return;
+    }
+
+    if (strcmp(conf->node, daemon->conf->node) != 0) {
+        config_error_add(errors, path,
+                         "the name of this host, %s, cannot change to %s while the bridge runs",
+                         daemon->conf->node, conf->node);
+    }
+
+    if (strcmp(conf->cluster, daemon->conf->cluster) != 0) {
+        config_error_add(errors, path,
+                         "the name of the cluster, %s, cannot change to %s while it runs",
+                         daemon->conf->cluster, conf->cluster);
+    }
+
+    if (!conf_same_timers(conf, current->conf)) {
+        config_error_add(
+            errors, path,
+            "session, drain and take_over_after must be the same everywhere at every "
+            "moment (now %g s, %g s and %g s), so they cannot change while the cluster "
+            "runs: see \"Changing the timers\" in docs/reference/cluster.md",
+            current->conf->session_ms / 1000.0, current->conf->drain_ms / 1000.0,
+            current->conf->take_over_after_ms / 1000.0);
+    }
+    if (errors->count == 0 && !no_limits && drops_all_limits(daemon, file)) {
+        config_error_add(errors, path, CONF_LOSES_LIMITS);
+    }
+}
+
+static void log_reload_outcome(struct daemon *daemon, const struct reload_outcome *outcome) {
+    static const char *const event[] = {[RELOAD_PROPOSED] = "config_proposed",
+                                        [RELOAD_PENDING] = "config_pending_already",
+                                        [RELOAD_WITHDRAWN] = "config_withdrawn",
+                                        [RELOAD_IN_FORCE] = "config_in_force_already",
+                                        [RELOAD_LATER] = "config_later"};
+
+    daemon_warn_file_refused(daemon, &outcome->errors);
+    if (outcome->result != RELOAD_REFUSED) {
+        daemon_log_config_event(daemon, LOG_LEVEL_INFO, event[outcome->result], /* epoch = */ 0,
+                                outcome->digest, "changes", outcome->difference);
+    }
+}
+
+void daemon_log_config_warnings(const struct daemon *daemon, const struct conf *conf) {
+    char settings[128];
+
+    if (conf_list_changes_needing_restart(daemon->conf, conf, settings, sizeof settings)) {
+        log_event(daemon->log, LOG_LEVEL_WARNING, "restart_needed", "settings", settings, "note",
+                  "they take effect when slotshare-bridge is restarted", NULL);
+    }
+    for (size_t i = 0; i < conf->warnings.count; i++) {
+        log_event(daemon->log, LOG_LEVEL_WARNING, "config_warning", "reason",
+                  conf->warnings.line[i], NULL);
+    }
+}
+
+/* Describe what a file changes. Leave out the overrides and drains that wait for a commit, by
+ * adding them to both sides. */
+static void format_config_difference(const struct daemon *daemon, const struct config_version *file,
+                                     struct reload_outcome *outcome) {
+    const struct config_version *committed = &daemon->configs.committed;
+    struct config_version changed = {0};
+
+    const bool changes_wait =
+        committed->conf != NULL && committed->conf->changes.version != daemon->changes.now.version;
+    const bool has_copy =
+        changes_wait && daemon_copy_config_with_changes(daemon, committed, &changed) == 0;
+    const struct conf *base = has_copy ? changed.conf : committed->conf;
+
+    outcome->differences = conf_describe_differences(base, file->conf, outcome->difference,
+                                                     sizeof outcome->difference);
+    config_version_free(&changed);
+}
+
+/* Read the file, and note its errors and what it changes. *file gets the runtime changes, too.
+ * Unless request.asked is set, a file that another member has pushed may take its place.
+ * @param text  set to that of this node's file, if it can be parsed; free() it, also after errors
+ * @return false: it has errors */
+static bool read_and_check_config_file(struct daemon *daemon, struct reload_request request,
+                                       char **text, struct config_version *file,
+                                       struct reload_outcome *outcome) {
+    *outcome = (struct reload_outcome){.result = RELOAD_REFUSED};
+    if (config_version_read(file, daemon->config_path, &outcome->errors) != 0) {
+        return false;
+    }
+
+    *text = strndup(file->text, file->size);
+    outcome->pushed = !request.asked && daemon_replace_file_by_pushed_one(daemon, file);
+    daemon_validate_config_change(daemon, file, request.no_limits, &outcome->errors);
+    if (!request.asked && !outcome->pushed && outcome->errors.count == 0) {
+        daemon_check_not_truncated(daemon, file, &outcome->errors);
+    }
+    if (daemon_add_changes_to_config(daemon, file) != 0) {
+        config_error_add(&outcome->errors, daemon->config_path, "out of memory");
+    }
+
+    /* Check this only after adding the changes, because a pushed file lacks the members that have
+     * joined after its sender. */
+    if (file->conf->clustered && file->conf->self == CONF_SELF_NONE &&
+        daemon->configs.committed.conf == NULL) {
+        config_error_add(&outcome->errors, daemon->config_path,
+                         "this host, \"%s\", is not in the member list", file->conf->node);
+    }
+
+    if (request.own && !daemon_config_fits_in_message(file)) {
+        config_error_add(
+            &outcome->errors, daemon->config_path,
+            "has more than 1 MB, so it cannot be sent: copy it to the other members, and "
+            "reload without --all");
+    }
+
+    outcome->digest = file->digest;
+    format_config_difference(daemon, file, outcome);
+    if (outcome->errors.count > 0) {
+        config_version_free(file);
+    }
+    return outcome->errors.count == 0;
+}
+
+/* Apply the settings of a valid file that concern only this node. */
+static void apply_node_settings(struct daemon *daemon, const struct config_version *file,
+                                struct reload_outcome *outcome) {
+    log_configure(daemon->log, (enum log_level)file->conf->log_level, file->conf->log_syslog);
+    bypass_detector_configure(daemon->detector, file->conf);
+    outcome->certificates = net_reload_certificates(
+        daemon->net, file->conf, outcome->certificates_error, sizeof outcome->certificates_error);
+}
+
+/* Make a valid file the one that was loaded last, in place of a queued one. All of this stays in
+ * effect even if its proposal is then postponed or refused. */
+static void adopt_valid_file(struct daemon *daemon, const struct config_version *file,
+                             bool no_limits, struct reload_outcome *outcome) {
+    struct configs *configs = &daemon->configs;
+
+    /* The text that a push has replaced is kept only until this node's own file is committed. */
+    if (!outcome->pushed && daemon_own_file_is_committed(daemon)) {
+        daemon_remove_state(daemon, STATE_REPLACED);
+    }
+    config_version_free(&configs->queued);
+    daemon_log_config_warnings(daemon, file->conf);
+
+    daemon->push.used = outcome->pushed;
+    daemon_push_forget_if_edited(daemon);
+    daemon->last_good.follow = file->conf->follow;
+    configs->no_limits = no_limits && drops_all_limits(daemon, file);
+    apply_node_settings(daemon, file, outcome);
+}
+
+/* Propose a file, or queue it behind a promised configuration. *file is empty afterwards. */
+static void propose_or_queue_file(struct daemon *daemon, struct config_version *file,
+                                  struct reload_outcome *outcome) {
+    outcome->result = daemon_propose_config(daemon, file, &outcome->errors);
+    if (outcome->result == RELOAD_LATER) {
+        config_version_move(&daemon->configs.queued, file);
+    }
+    config_version_free(file);
+}
+
+void daemon_reload(struct daemon *daemon, struct reload_request request,
+                   struct reload_outcome *outcome) {
+    struct config_version file;
+    char *text = NULL;
+
+    if (!request.no_limits) {
+        request.no_limits = daemon->configs.no_limits;
+    }
+    if (read_and_check_config_file(daemon, request, &text, &file, outcome)) {
+        adopt_valid_file(daemon, &file, request.no_limits, outcome);
+        propose_or_queue_file(daemon, &file, outcome);
+    }
+    daemon_enforce_queued_lower_limits(daemon);
+
+    if (outcome->result != RELOAD_REFUSED) {
+        daemon_keep_last_good_config(daemon, text);
+        daemon_store_last_good_config(daemon);
+    } else {
+        free(text);
+    }
+    log_reload_outcome(daemon, outcome);
+}
+
+void daemon_reload_dry_run(struct daemon *daemon, bool no_limits, struct reload_outcome *outcome) {
+    const struct reload_request request = {.asked = true, .no_limits = no_limits};
+    char *text = NULL;
+    struct config_version file;
+
+    if (read_and_check_config_file(daemon, request, &text, &file, outcome)) {
+        /* Unless the cluster works without TLS (`plain`), the bridge must be able to read these. */
+        const char *const tls_files[] = {file.conf->certificate, file.conf->key, file.conf->ca};
+        for (size_t i = 0; !file.conf->plain && i < ARRAY_SIZE(tls_files); i++) {
+            if (*tls_files[i] != '\0' && access(tls_files[i], R_OK) != 0) {
+                config_error_add(&outcome->errors, tls_files[i], "the bridge cannot read it: %s",
+                                 strerror(errno));
+            }
+        }
+        config_version_free(&file);
+    }
+    free(text);
+}
+
+/* Load the file of a single host. */
+static void reload_single_host_config(struct daemon *daemon, bool asked,
+                                      struct conf_errors *errors) {
+    struct config_version file;
+    char message[4096]; /* the changes, or the error */
+
+    if (config_version_read(&file, daemon->config_path, errors) == 0 && !asked) {
+        daemon_check_not_truncated(daemon, &file, errors);
+    }
+
+    if (file.conf != NULL && errors->count == 0) {
+        daemon_log_config_warnings(daemon, file.conf);
+        log_configure(daemon->log, (enum log_level)file.conf->log_level, file.conf->log_syslog);
+        bypass_detector_configure(daemon->detector, file.conf);
+        if (control_load_single_host_config(daemon->control, daemon->config_path, message,
+                                            sizeof message) == SLOTSHARE_OK) {
+            log_event(daemon->log, LOG_LEVEL_NOTICE, "config_loaded", "changes", message, NULL);
+            daemon_keep_last_good_config(daemon, strndup(file.text, file.size));
+            daemon->last_good.follow = file.conf->follow;
+        } else {
+            config_error_add(errors, /* path = */ NULL, "%s", message);
+        }
+    }
+
+    config_version_free(&file);
+    daemon_warn_file_refused(daemon, errors);
+}
+
+/* Return what has caused a reload, for the audit log. */
+static const char *reload_trigger(const struct daemon *daemon, bool asked) {
+    if (asked) {
+        return "SIGHUP";
+    }
+    return daemon->last_good.follow ? "follow" : "";
+}
+
+void daemon_reload_file(struct daemon *daemon, const struct conf_note *sender) {
+    const bool asked = sender != NULL;
+    struct reload_outcome outcome = {0};
+
+    if (daemon->conf->clustered) {
+        daemon_reload(daemon, (struct reload_request){.asked = asked}, &outcome);
+    } else {
+        reload_single_host_config(daemon, asked, &outcome.errors);
+    }
+
+    if (outcome.errors.count == 0 && outcome.pushed) {
+        daemon_audit_note_pushed_config(daemon);
+    } else if (outcome.errors.count == 0) {
+        daemon_audit_config_file_changes(daemon, sender, reload_trigger(daemon, asked));
+    }
+    conf_errors_free(&outcome.errors);
+}
+
+void daemon_configs_reconcile(struct daemon *daemon) {
+    if (daemon->due.pushed) {
+        daemon->due.pushed = false;
+        daemon_reload_file(daemon, /* sender = */ NULL);
+    }
+    if (!daemon->due.commit) {
+        return;
+    }
+
+    daemon->due.commit = false;
+    daemon_connect_to_members(daemon);
+    counter_ids_redefine_all_in_core(daemon->keys);
+
+    /* Read the file again, because it may have changed since. */
+    if (daemon->configs.queued.conf != NULL) {
+        daemon_reload_file(daemon, /* sender = */ NULL);
+    }
+}
