@@ -5,12 +5,12 @@
  * A shutdown goes through these phases. A termination signal starts it, and shutdown_advance() and
  * shutdown_is_complete() do the rest:
  *
- *     phase              who                             until
- *     awaits removal     a node that joined by itself    the others have removed it (auto_join.c)
- *     awaits note        any other member                leave_from, when the others have stored
- * the offline note of a member that has just left returns shares     both, afterwards that is
- * confirmed, or leave_until
+ *     phase            who                            until
+ *     awaits removal   a node that joined by itself   the others have removed it (auto_join.c)
+ *     awaits note      any other member               leave_from
+ *     returns shares   both, afterwards               that is confirmed, or leave_until
  *
+ * The note is the offline note about a member that has just left, which the others must store.
  * A single host goes straight to the last phase, and ends at once.
  */
 #include "bridge/daemon/shutdown.h"
