@@ -51,8 +51,8 @@ static json_t *limit_json(int32_t limit) {
 
 /* Make an entry that has no time yet.
  * @param unique  distinguishes it from others with the same kind, subject and node */
-static json_t *make_audit_entry(const char *kind, const char *of, const char *node,
-                                uint64_t unique) {
+static json_t *daemon_audit_make_entry(const char *kind, const char *of, const char *node,
+                                       uint64_t unique) {
     char text[CONF_SECTION_TEXT + SLOTSHARE_BINDING_MAX + 64];
 
     (void)snprintf(text, sizeof text, "%s %s %s %" PRIu64, kind, of, node, unique);
@@ -98,7 +98,7 @@ static enum override_origin origin_of_override(const struct conf_override *overr
 
 /* Write the name of the counter that an override is for. A throttle names its counter itself.
  * @param out  SLOTSHARE_COUNTER_MAX + 1 bytes */
-static void format_counter_name(const struct conf_override *override, char *out) {
+static void daemon_audit_format_counter_name(const struct conf_override *override, char *out) {
     name_of_section_counter(override->scope, override->binding, override->name, override->option,
                             out);
     if (is_throttle(override)) {
@@ -142,11 +142,11 @@ json_t *daemon_audit_override_entry(const struct daemon *daemon,
     const char *kind = is_back_off ? "reply" : "override";
     char of[CONF_SECTION_TEXT];
     char counter[SLOTSHARE_COUNTER_MAX + 1];
-    json_t *entry =
-        make_audit_entry(override->over ? "clear" : kind, conf_override_format_target(override, of),
-                         author_of_override(daemon, override), unique_number_of_override(override));
+    json_t *entry = daemon_audit_make_entry(
+        override->over ? "clear" : kind, conf_override_format_target(override, of),
+        author_of_override(daemon, override), unique_number_of_override(override));
 
-    format_counter_name(override, counter);
+    daemon_audit_format_counter_name(override, counter);
     set_field(entry, "counter", text_json_if_nonempty(counter));
     set_field(entry, "at_ms", json_integer(stamp_time_ms(version)));
     daemon_audit_set_author(entry, &override->note);
@@ -163,7 +163,7 @@ json_t *daemon_audit_node_entry(const struct daemon *daemon, const struct conf_n
                                 const char *kind) {
     const uint64_t version = node->last.version;
     const char *author = version != 0 ? node->last.author : daemon->conf->node;
-    json_t *entry = make_audit_entry(kind, node->name, author, version);
+    json_t *entry = daemon_audit_make_entry(kind, node->name, author, version);
 
     set_field(entry, "at_ms", json_integer(stamp_time_ms(version)));
     daemon_audit_set_author(entry, &node->note);
@@ -213,7 +213,7 @@ static int64_t next_entry_timestamp_ms(const struct audit_log *audit_log) {
 
 /* Give an entry the present time, add it to the log, and release the reference to it. While the log
  * is not loaded, the entry is dropped. */
-static void append_audit_entry(struct daemon *daemon, json_t *entry) {
+static void daemon_audit_append_entry(struct daemon *daemon, json_t *entry) {
     struct auditor *auditor = daemon->auditor;
 
     if (auditor == NULL) {
@@ -239,11 +239,11 @@ static void append_audit_entry(struct daemon *daemon, json_t *entry) {
 void daemon_audit_append_unstamped_entry(struct daemon *daemon, const char *kind, const char *of,
                                          json_t *fields) {
     const uint64_t now = (uint64_t)next_entry_timestamp_ms(&daemon->auditor->audit_log);
-    json_t *entry = make_audit_entry(kind, of, daemon->conf->node, now);
+    json_t *entry = daemon_audit_make_entry(kind, of, daemon->conf->node, now);
 
     (void)json_object_update_missing(entry, fields);
     json_decref(fields);
-    append_audit_entry(daemon, entry);
+    daemon_audit_append_entry(daemon, entry);
 }
 
 /* ---- overrides and nodes of a cluster ---- */
@@ -257,7 +257,7 @@ static int32_t find_overridden_limit(const struct conf *conf, struct ruleset rul
     char counter[SLOTSHARE_COUNTER_MAX + 1];
     const struct conf_limit *found = section_find(conf, conf->limits, &wanted);
 
-    format_counter_name(override, counter);
+    daemon_audit_format_counter_name(override, counter);
     if (found != NULL) {
         return found->limit;
     }
@@ -316,14 +316,14 @@ void daemon_audit_changes(struct daemon *daemon, const struct conf_changes *chan
         const bool clears_old = changes->override[i].over && old != NULL;
 
         set_field(entry, "from", limit_json(clears_old ? old->limit : from));
-        append_audit_entry(daemon, entry);
+        daemon_audit_append_entry(daemon, entry);
     }
 
     for (uint32_t i = 0; i < changes->nodes; i++) {
         const struct conf_node *node = &changes->node[i];
         const char *kind = classify_node_change(node, conf_find_node_change(before, node->name));
 
-        append_audit_entry(daemon, daemon_audit_node_entry(daemon, node, kind));
+        daemon_audit_append_entry(daemon, daemon_audit_node_entry(daemon, node, kind));
     }
 }
 
@@ -374,12 +374,12 @@ void daemon_audit_throttle(struct daemon *daemon, const struct conf_override *th
 
     json_t *entry = daemon_audit_override_entry(daemon, throttle);
     set_field(entry, "from", json_integer(throttle->lowered.before));
-    append_audit_entry(daemon, entry);
+    daemon_audit_append_entry(daemon, entry);
 }
 
 /* Return the user and reason of an attribution if it is for this change; otherwise NULL. */
-static const struct conf_note *note_for_change(const struct attribution *attribution,
-                                               const char *kind, const char *of) {
+static const struct conf_note *daemon_audit_note_for_change(const struct attribution *attribution,
+                                                            const char *kind, const char *of) {
     if (attribution == NULL || strcmp(attribution->kind, kind) != 0) {
         return NULL;
     }
@@ -419,10 +419,10 @@ static void audit_operator_throttles(struct daemon *daemon, const struct attribu
         }
 
         if (was_just_cleared_here(&section, &found) &&
-            note_for_change(attribution, "clear", conf_override_format_target(&section, target)) !=
-                NULL) {
+            daemon_audit_note_for_change(attribution, "clear",
+                                         conf_override_format_target(&section, target)) != NULL) {
             found.override.note = attribution->note;
-            append_audit_entry(daemon, daemon_audit_override_entry(daemon, &found.override));
+            daemon_audit_append_entry(daemon, daemon_audit_override_entry(daemon, &found.override));
         }
     }
 }
@@ -449,7 +449,7 @@ static void audit_override_set(struct daemon *daemon, const struct conf_override
                match.base >= 0) {
         set_field(entry, "from", json_integer(match.base));
     }
-    append_audit_entry(daemon, entry);
+    daemon_audit_append_entry(daemon, entry);
 }
 
 static void audit_override_cleared(struct daemon *daemon, const struct conf_override *old,
@@ -457,11 +457,11 @@ static void audit_override_cleared(struct daemon *daemon, const struct conf_over
     char of[CONF_SECTION_TEXT];
     char counter[SLOTSHARE_COUNTER_MAX + 1];
 
-    format_counter_name(old, counter);
+    daemon_audit_format_counter_name(old, counter);
     json_t *fields = json_pack("{s:i, s:o*}", "from", (int)old->limit, "counter",
                                text_json_if_nonempty(counter));
     const char *target = conf_override_format_target(old, of);
-    daemon_audit_set_author(fields, note_for_change(attribution, "clear", target));
+    daemon_audit_set_author(fields, daemon_audit_note_for_change(attribution, "clear", target));
     daemon_audit_append_unstamped_entry(daemon, "clear", of, fields);
 }
 
@@ -487,19 +487,20 @@ static void audit_drain_if_changed(struct daemon *daemon, const struct auditor *
 
     json_t *fields = json_object();
     const struct conf_note *note =
-        drained ? &changes->node[0].note : note_for_change(attribution, "resume", "");
+        drained ? &changes->node[0].note : daemon_audit_note_for_change(attribution, "resume", "");
     daemon_audit_set_author(fields, note);
     daemon_audit_append_unstamped_entry(daemon, drained ? "drain" : "resume", daemon->conf->node,
                                         fields);
 }
 
 /* Record what has changed in the segment since it was last polled. */
-static void audit_segment_changes(struct daemon *daemon, const struct attribution *attribution,
-                                  const char *how) {
+static void daemon_audit_segment_changes(struct daemon *daemon,
+                                         const struct attribution *attribution, const char *how) {
     struct auditor *auditor = daemon->auditor;
     struct conf_changes current;
 
-    daemon_audit_config_file_changes(daemon, note_for_change(attribution, "file", ""), how);
+    daemon_audit_config_file_changes(daemon, daemon_audit_note_for_change(attribution, "file", ""),
+                                     how);
     if (!read_changes_from_segment(daemon, &current)) {
         return;
     }
@@ -526,7 +527,7 @@ static void audit_segment_changes(struct daemon *daemon, const struct attributio
 
 /* Audit a rule set once it has not changed for one tick. By then, the command that made the change
  * has signed it. */
-static void audit_segment_changes_once_stable(struct daemon *daemon) {
+static void daemon_audit_poll_segment(struct daemon *daemon) {
     struct auditor *auditor = daemon->auditor;
     struct slotshare_segment_stat stat;
 
@@ -537,7 +538,8 @@ static void audit_segment_changes_once_stable(struct daemon *daemon) {
     const bool is_first_poll = auditor->audited_rules == 0;
     const bool is_stable = stat.rules == auditor->rules;
     if (is_first_poll || (is_stable && stat.rules != auditor->audited_rules)) {
-        audit_segment_changes(daemon, /* attribution = */ NULL, is_first_poll ? "start" : "");
+        daemon_audit_segment_changes(daemon, /* attribution = */ NULL,
+                                     is_first_poll ? "start" : "");
         auditor->audited_rules = stat.rules;
     }
     auditor->rules = stat.rules;
@@ -551,7 +553,7 @@ void daemon_audit_record_change_author(struct daemon *daemon,
 
     audit_operator_throttles(daemon, attribution);
     if (!daemon->conf->clustered) {
-        audit_segment_changes(daemon, attribution, "");
+        daemon_audit_segment_changes(daemon, attribution, "");
     }
 }
 
@@ -586,7 +588,7 @@ static void load_audit_log(struct daemon *daemon) {
 }
 
 /* After a failure, try again later, unless the bridge is shutting down. */
-static void store_audit_log(struct daemon *daemon, struct auditor *auditor) {
+static void daemon_audit_store_log(struct daemon *daemon, struct auditor *auditor) {
     char *text = audit_log_serialize(&auditor->audit_log);
     const size_t size = text != NULL ? strlen(text) : 0;
     const bool stored = daemon_audit_store_file(daemon, STATE_AUDIT_LOG, text, size);
@@ -611,11 +613,11 @@ void daemon_audit_tick(struct daemon *daemon) {
         if (daemon->conf->clustered) {
             send_audit_log(daemon);
         } else {
-            audit_segment_changes_once_stable(daemon);
+            daemon_audit_poll_segment(daemon);
         }
     }
     if (auditor->audit_log.unstored &&
         (daemon->now >= auditor->store_next || daemon->leave_until != 0)) {
-        store_audit_log(daemon, auditor);
+        daemon_audit_store_log(daemon, auditor);
     }
 }
