@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * The audit log records who changed what. write.c and file_edits.c add the entries, and
+ * The audit log records who changed what. The files of audit/ add the entries, and
  * admin/audit_query.c finds out whether each change is still in force.
  *
  * An entry has the fields that 'slotshare help changes' describes. If it records an edit of the
@@ -35,7 +35,7 @@ struct attribution {
     struct conf_note note;
 };
 
-/* ---- write.c and file_edits.c ---- */
+/* ---- audit/ ---- */
 
 /** Make an entry that is the same on all nodes. @return NULL: out of memory */
 json_t *daemon_audit_override_entry(const struct daemon *daemon,
