@@ -25,11 +25,11 @@
 #include <string.h>
 #include <time.h>
 
-#include "base/macros.h"
 #include "conf/ruleset/describe.h"
 #include "shm/monitor/bridge_reply.h"
 #include "shm/monitor/bypass/detect_bypass.h"
 #include "shm/monitor/health/host.h"
+#include "shm/monitor/health/limit_problems.h"
 #include "shm/monitor/health/mail_problems.h"
 #include "shm/monitor/snapshot_mail.h"
 #include "shm/monitor/suggested_command.h"
@@ -48,189 +48,6 @@ static int64_t wall_time_ms_ago(int64_t ms) {
 
 static bool is_listed(struct problem_list *list, const char *kind) {
     return problem_list_find(list, kind, /* node = */ NULL, /* about = */ NULL) != NULL;
-}
-
-/* ---- limits ---- */
-
-int problem_compare_counters_by_urgency(const void *one, const void *other) {
-    const struct counter_row *a = one;
-    const struct counter_row *b = other;
-
-    if (a->stat.longest_wait_ms != b->stat.longest_wait_ms) {
-        return a->stat.longest_wait_ms > b->stat.longest_wait_ms ? -1 : 1;
-    }
-    if (a->refusals_rate != b->refusals_rate && (a->refusals_rate > 0 || b->refusals_rate > 0)) {
-        return a->refusals_rate > b->refusals_rate ? -1 : 1;
-    }
-    if (a->overridden != b->overridden) {
-        return a->overridden ? -1 : 1;
-    }
-    return snapshot_compare_by_usage(one, other);
-}
-
-void problem_write_slots_of_down_nodes(const json_t *status_file, int unused, int reserve,
-                                       unsigned window_s, char *out, size_t size) {
-    const char *first_name = "";
-    int64_t nodes_down = 0;
-    size_t i;
-    json_t *node;
-
-    json_array_foreach(json_object_get(status_file, "cluster"), i, node) {
-        if (field_equals(node, "state", "down") && !field_equals(node, "role", "witness")) {
-            if (nodes_down == 0) {
-                first_name = field_text(node, "name");
-            }
-            nodes_down++;
-        }
-    }
-
-    const int64_t kept = MIN(unused, nodes_down * reserve);
-    const char *which = nodes_down > 1 ? " and others that are down" : ", which is down";
-    const bool is_rate = window_s != 0;
-
-    out[0] = '\0';
-    if (nodes_down > 0 && unused > 0 && is_rate) {
-        /* Nobody knows what a node sent just before it went down. */
-        (void)snprintf(out, size, "; %s%s, may have used some of the rest", first_name, which);
-    } else if (kept > 0) {
-        const char *verb = kept == 1 ? "is" : "are";
-        (void)snprintf(out, size, "; %" PRId64 " %s kept for %s%s", kept, verb, first_name, which);
-    }
-}
-
-void problem_write_when_rate_admits(FILE *out, int64_t retry_ms, int unused) {
-    fprintf(out, "; the next can begin %s%s", text_time_from_now(retry_ms).text,
-            unused > 0 ? ", unless another host has some left" : "");
-}
-
-/* Return whether a limit on connections is merely busy. The few slots that are on their way between
- * hosts are then of no interest to the operator. */
-static bool is_full_only_from_normal_load(const struct snapshot *snapshot,
-                                          const struct counter_row *row) {
-    const struct slotshare_segment_stat *segment = &snapshot->segment.stat;
-
-    if (row->stat.seconds != 0 || row->stat.limit <= 0) {
-        return false;
-    }
-
-    const bool is_mostly_in_use = 2 * row->stat.cluster_in_use > row->stat.limit;
-    if (!is_mostly_in_use || row->overridden || row->closed) {
-        return false;
-    }
-    if (segment->drained || (segment->clustered && !segment->session)) {
-        return false;
-    }
-    return status_file_find_problem(snapshot->status_file, "down", /* about = */ NULL) == NULL;
-}
-
-/* Write why this node cannot use what the cluster has left of a limit. */
-static void write_share_of_this_node(FILE *out, const struct slotshare_segment_stat *segment,
-                                     const struct slotshare_counter_stat *stat) {
-    fprintf(out, ", and %s ", segment->node);
-    if (segment->drained) {
-        fputs("is drained", out);
-    } else if (stat->share == 0) {
-        fputs("has no share of it now", out);
-    } else {
-        fprintf(out, "uses %d of its share of %d", stat->in_use, stat->share);
-    }
-}
-
-/* Write where the rest of a limit is, and when a rate limit admits again. */
-static void write_why_mail_waits(FILE *out, const struct snapshot *snapshot,
-                                 const struct counter_row *row) {
-    const struct slotshare_counter_stat *stat = &row->stat;
-    char kept_text[PROBLEM_PART_MAX];
-
-    problem_write_slots_of_down_nodes(snapshot->status_file, stat->limit - stat->cluster_in_use,
-                                      stat->reserve, stat->seconds, kept_text, sizeof kept_text);
-    fputs(kept_text, out);
-    if (kept_text[0] == '\0' && snapshot->segment.stat.clustered &&
-        stat->cluster_in_use < stat->limit) {
-        write_share_of_this_node(out, &snapshot->segment.stat, stat);
-    }
-
-    if (row->retry_ms > 0) {
-        problem_write_when_rate_admits(out, row->retry_ms, stat->limit - stat->cluster_in_use);
-    }
-}
-
-/* Write "5 of 5 in use, override until 07:38". */
-static void write_limit_usage(FILE *out, const struct snapshot *snapshot,
-                              const struct counter_row *row) {
-    const struct slotshare_counter_stat *stat = &row->stat;
-
-    if (stat->cluster_in_use < stat->limit && stat->lowered && !row->overridden) {
-        fputs("it is paced, because the receiver has asked for less mail", out);
-        return;
-    }
-    if (stat->cluster_in_use < stat->limit && is_full_only_from_normal_load(snapshot, row)) {
-        fputs("full", out);
-        return;
-    }
-
-    if (row->closed) {
-        fputs(row->cause_text, out);
-    } else if (stat->limit == 0) {
-        fputs("closed by the limit 0", out);
-    } else if (stat->limit < 0) {
-        fprintf(out, "%d in use, no limit", stat->cluster_in_use);
-    } else if (stat->seconds != 0) {
-        fprintf(out, "%d of %d used within %s", stat->cluster_in_use, stat->limit,
-                text_duration_seconds(stat->seconds).text);
-    } else {
-        fprintf(out, "%d of %d in use", stat->cluster_in_use, stat->limit);
-    }
-
-    if (row->overridden && !row->closed) {
-        fprintf(out, ", %s", row->cause_text);
-    }
-    if (row->held_since != 0 && stat->limit > 0) {
-        write_why_mail_waits(out, snapshot, row);
-    }
-}
-
-void problem_add_counter_override_note(struct problem_list *out, const char *counter,
-                                       const char *cost) {
-    const struct problem_facts facts = {.kind = PROBLEM_OVERRIDE,
-                                        .node = "",
-                                        .about = counter,
-                                        .cost = cost,
-                                        .advice = "who",
-                                        .command = "slotshare override list"};
-    problem_add(out, &facts, "%s has another limit than in the file", counter);
-}
-
-/* Add the entry of a counter that delays mail, or else the note that it is overridden. */
-static void add_limit_problem(const struct snapshot *snapshot, const struct counter_row *row,
-                              int64_t warn_after_ms, struct problem_list *out) {
-    const char *name = row->stat.name;
-    char cost[PROBLEM_PART_MAX] = "";
-    char command[2 * PROBLEM_PART_MAX] = ""; /* so that problem_add() sees if it is too long */
-    struct problem_facts facts = {.node = "", .about = name, .cost = cost, .command = command};
-
-    FILE *text = fmemopen(cost, sizeof cost - 1, "w");
-    if (text != NULL) {
-        write_limit_usage(text, snapshot, row);
-        (void)fclose(text);
-    }
-
-    if (row->held_since == 0) {
-        problem_add_counter_override_note(out, name, cost);
-        return;
-    }
-
-    suggested_command_format(command, sizeof command, "slotshare explain", name);
-    facts.advice = "why";
-    facts.kind = PROBLEM_WAITS;
-    facts.since = row->held_since;
-    facts.closed = row->closed;
-
-    /* A wait for the hours of a limit is no reason for a warning. */
-    const bool wait_counts = row->stat.longest_wait_ms > 0 && !row->closed;
-    facts.wait_ms = wait_counts ? row->stat.longest_wait_ms : 0;
-    facts.level = facts.wait_ms > warn_after_ms ? PROBLEM_WARNING : PROBLEM_NOTE;
-    problem_add(out, &facts, "%s: mail waits", name);
 }
 
 /* ---- this node ---- */
@@ -507,7 +324,7 @@ static void add_counter_problems(const struct snapshot *snapshot, int64_t warn_a
                                  struct problem_list *out) {
     for (size_t i = 0; snapshot->from == NULL && i < snapshot->counters; i++) {
         if (snapshot->counter[i].held_since != 0 || snapshot->counter[i].overridden) {
-            add_limit_problem(snapshot, &snapshot->counter[i], warn_after_ms, out);
+            problem_add_for_limit(snapshot, &snapshot->counter[i], warn_after_ms, out);
         }
         if (snapshot_shows_unreported_flood(snapshot, &snapshot->counter[i].stat)) {
             problem_add_flood(out, snapshot->counter[i].stat.name,
