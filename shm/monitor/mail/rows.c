@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Add up a holder's mail in the rows of its report, and judge whether mail is stuck (rows.h).
+ * Add up a holder's mail in the rows of its report (rows.h).
  *
  * A *class* is mail with the same limits, and each of those limits is a *bound* (limits.h). A *row*
  * has the mail under one limit, so a class adds to several rows. There are three kinds of bounds:
@@ -41,11 +41,10 @@
 #include "base/macros.h"
 #include "conf/base/array.h"
 #include "conf/base/sender.h"
+#include "shm/monitor/mail/bound_usage.h"
 
 enum {
     MINUTE_MS = 60000,
-    STUCK_S = 45,    /* with the pause until mail is seen again, this is about a minute */
-    IN_VAIN_S = 300, /* slotshare is at fault if it holds a class so long without a reason */
     /* A report has so many minor rows, for the estimate of mail that shares their rate limits. */
     MINOR_MAX = 5
 };
@@ -59,95 +58,20 @@ struct mail_rows {
 _Static_assert(offsetof(struct mail_row, name) == 0,
                "the tree compares a row as if it were a name");
 
-/* ---- whether mail is held, or stuck ---- */
-
-bool limits_would_hold_mail(const struct limits_view *limits) {
-    for (const struct bound *bound = limits->bound; bound < limits->bound + limits->count;
-         bound++) {
-        /* This host has no share only because nobody has asked for one. */
-        const bool is_unasked =
-            bound->share == 0 && bound->waiting == 0 && bound->cluster_in_use < bound->limit;
-        if (bound->is_closed || (!bound->admits && !is_unasked)) {
-            return true;
-        }
-    }
-    return false;
-}
-
-int64_t mail_stuck_s(int64_t due_since, int64_t delivery_at, int64_t seen_at, int64_t now_ms) {
-    const int64_t since = MAX(due_since, delivery_at);
-    if ((seen_at - since) / 1000 < STUCK_S) {
-        return 0;
-    }
-    return (now_ms - since) / 1000;
-}
-
 /* Return whether a limit refuses because it has no room. A quota with room also refuses, until
  * the bridge has written its usage to disk again. */
 static bool is_full(const struct bound *bound) {
     return !bound->admits && (bound->flags & SLOTSHARE_DETAIL_NOT_STORED) == 0;
 }
 
-static bool is_per_node(const struct bound *bound) {
-    return (bound->flags & SLOTSHARE_DETAIL_PER_NODE) != 0;
-}
-
-/* Return how much of a limit is used: on this host if the limit is per node, and otherwise in
- * the cluster, but at least as much as on this host. */
-static int usage_of_limit(const struct bound *bound) {
-    const bool is_local = is_per_node(bound) || bound->in_use > bound->cluster_in_use;
-    return is_local ? bound->in_use : bound->cluster_in_use;
-}
-
-/* Nine tenths count as all, because the cluster's sum lags, and the last slots are often on their
- * way between hosts. */
-static bool is_nearly_used(const struct bound *bound) {
-    return INT64_C(10) * usage_of_limit(bound) >= INT64_C(9) * bound->limit;
-}
-
-/* Return whether a limit is a good reason to hold a message with so many recipients. */
-static bool is_used_up(const struct bound *bound, unsigned recipients) {
-    const int64_t left = (int64_t)bound->limit - usage_of_limit(bound) - bound->reserved;
-    if (bound->limit < 0) {
-        return false;
-    }
-
-    return is_nearly_used(bound) || left < bound_cost_of_message(bound, recipients) ||
-           bound_is_claimed(bound, recipients);
-}
-
-int64_t mail_held_in_vain_s(const struct mail_class_view *class, int64_t *room_since,
-                            int64_t tried_at, int64_t held_at, int64_t now_ms) {
-    bool is_in_vain = held_at != 0;
-    for (unsigned i = 0; i < class->limits.count; i++) {
-        is_in_vain &= !is_used_up(&class->limits.bound[i], class->recipients);
-    }
-    if (!is_in_vain) {
-        *room_since = 0;
-        return 0;
-    }
-
-    /* The time counts from when all limits had room, and begins again with each attempt. */
-    if (*room_since == 0) {
-        *room_since = now_ms;
-    } else {
-        *room_since = MAX(*room_since, tried_at);
-    }
-
-    if ((held_at - *room_since) / 1000 < IN_VAIN_S) {
-        return 0;
-    }
-    return (now_ms - *room_since) / 1000;
-}
-
 /* ---- the limits of a row ---- */
 
 /* A limit of the whole cluster replaces one for each node, but not the other way round. */
 static void set_connection_usage_in_row(struct mail_row *row, const struct bound *bound) {
-    if (!is_per_node(bound) || !row->connections.are_limited) {
+    if (!bound_is_per_node(bound) || !row->connections.are_limited) {
         row->connections = (struct mail_connections){.are_limited = true,
-                                                     .is_per_node = is_per_node(bound),
-                                                     .used = usage_of_limit(bound),
+                                                     .is_per_node = bound_is_per_node(bound),
+                                                     .used = bound_usage(bound),
                                                      .limit = bound->limit};
     }
 }
@@ -176,8 +100,8 @@ static bool add_rate_limit_to_row(struct mail_row *row, const struct mail_class_
     (void)snprintf(rate->counter, sizeof rate->counter, "%s", counter);
     mail_row_name(counter, rate->of);
     rate->counts_recipients = bound->unit == SLOTSHARE_UNIT_RECIPIENTS;
-    rate->is_per_node = is_per_node(bound);
-    rate->used = usage_of_limit(bound);
+    rate->is_per_node = bound_is_per_node(bound);
+    rate->used = bound_usage(bound);
     rate->limit = bound->limit;
     rate->window_s = bound->window_ms / 1000;
 
@@ -297,7 +221,7 @@ static int64_t looseness(const struct bound *bound) {
         PACE
     };
     const int64_t limit = bound->limit;
-    const bool is_used = is_nearly_used(bound);
+    const bool is_used = bound_is_nearly_used(bound);
     int64_t state = is_used ? USED_UP : OTHER;
 
     if (bound->is_closed) {
