@@ -88,6 +88,11 @@ static inline void wire_guess_in_message(struct wire *wire, bool in_message) {
     }
 }
 
+/** Had conntrack seen a FIN or a reset at the last check? Those states follow ESTABLISHED. */
+static inline bool wire_flow_is_closing(const struct flow *flow) {
+    return flow->wire->tracked > TCP_CONNTRACK_ESTABLISHED;
+}
+
 /* ---- store.c ---- */
 
 /** Open the store, add its flows, and call take() for each. @return false, after a message */
@@ -207,6 +212,11 @@ void watch_track_packet(struct flow *flow, const struct packet *packet, bool is_
 
 /** Call this at each sweep of an admitted flow. */
 void watch_check_flow_if_due(struct flow *flow, int64_t now);
+
+/* ---- conversation.c ---- */
+
+/** Learn from a packet of an open flow that has ACK, and is no reset. */
+void conversation_track_packet(struct flow *flow, const struct packet *packet, bool is_reply);
 
 /** The operation `phase` of struct mode. */
 enum smtp_phase watch_smtp_phase(const struct flow *flow);
