@@ -39,7 +39,7 @@ enum {
     SWEEP_MS = 100  /**< the time between two checks of all connections */
 };
 
-/* ---- the process (main.c, process.c) ---- */
+/* ---- the process (settings.c, process.c) ---- */
 
 /** A pair of --bindings. */
 struct binding {
@@ -47,7 +47,7 @@ struct binding {
     char name[SLOTSHARE_BINDING_MAX + 1];
 };
 
-/** The options of the command line, and what main.c derives from them. */
+/** The options of the command line, and what settings.c derives from them. */
 struct settings {
     struct segment_location place;
     const char *ports, *bindings, *except_from, *except_to, *if_ended;
