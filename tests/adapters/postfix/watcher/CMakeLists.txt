@@ -29,7 +29,8 @@ slotshare_label(quick watcher_day watcher_bystanders watcher_large_first watcher
 
 # The copies take the place of their originals in slotshare_watcher_parts.
 if(NOT SLOTSHARE_SANITIZE)
-    set(files base/connection.c base/route.c deliveries/job.c deliveries/rates.c deliveries/scheduler.c
+    set(files base/connection.c base/route.c deliveries/candidates.c deliveries/connect.c deliveries/job.c
+              deliveries/job_session.c deliveries/rates.c deliveries/turn.c
               queue/report.c queue/backlog_retry.c)
     set(script ${CMAKE_CURRENT_SOURCE_DIR}/mutants.py)
     list(TRANSFORM files PREPEND ${PROJECT_SOURCE_DIR}/tools/adapters/postfix/watcher/ OUTPUT_VARIABLE originals)

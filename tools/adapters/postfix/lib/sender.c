@@ -16,129 +16,16 @@
 #include <stdlib.h>
 #include <strings.h>
 #include <sys/stat.h>
-#include <unistd.h>
 
 #include "base/macros.h"
 #include "conf/base/sender.h"
+#include "tools/adapters/postfix/lib/records.h"
 
 #define LOOPBACK "127.0.0.0/8+::1/128" /* in the format of own_hops.trust */
 
 /* Return the rest of the text after this prefix, or NULL if it has no such prefix. */
 static const char *after_prefix(const char *text, const char *prefix) {
     return strncmp(text, prefix, strlen(prefix)) == 0 ? text + strlen(prefix) : NULL;
-}
-
-/* ---- the records of a queue file (rec_type.h and record.c in Postfix) ---- */
-
-enum {
-    RECORD_NONE = 0, /* not in the file: there are no more records */
-    RECORD_SIZES = 'C',
-    RECORD_TIME = 'T',
-    RECORD_SENDER = 'S',
-    RECORD_ATTRIBUTE = 'A',
-    RECORD_RECIPIENT = 'R',
-    RECORD_DELIVERED = 'D',    /* a recipient that is done */
-    RECORD_MESSAGE = 'M',      /* the lines of the message follow */
-    RECORD_LINE = 'N',         /* a whole line, or the last part of a long one */
-    RECORD_PART_OF_LINE = 'L', /* the line goes on in the next record */
-    RECORD_AFTER_MESSAGE = 'X',
-    RECORD_POINTER = 'p' /* a jump, because a milter's changes are at the end of the file */
-};
-
-enum {
-    RECORDS_MAX = 5000, /* pointer records could form a loop, so reading stops after so many */
-    HEAD_MIN = 2, /* the head of a record is one byte for its type, and 1 to 4 for its length */
-    HEAD_MAX = 5,
-    TEXT_MAX = 2048 /* a longer text of a record is cut */
-};
-
-/* Return an offset from the text of a record as a number from 0 to INT32_MAX. So even in a damaged
- * file, no offset is negative, and adding a record's length to it cannot overflow 64 bits. */
-static off_t records_parse_offset(const char *text) {
-    return strtol(text, NULL, 10) & INT32_MAX;
-}
-
-struct reader {
-    int fd;
-    off_t next;       /* the offset of the next record */
-    unsigned records; /* the number of records that were read */
-    unsigned char block[8192];
-    off_t block_start, block_end; /* the part of the file that is in `block` */
-    int type;                     /* the type of the current record, or RECORD_NONE */
-    char text[TEXT_MAX + 1];      /* the beginning of the current record's text */
-};
-
-/* Read a new block at the next record, unless the current block has all that is needed of it. */
-static void fill_block(struct reader *in) {
-    const bool has_end_of_file =
-        in->block_end > 0 && in->block_end - in->block_start < (off_t)sizeof in->block;
-    const bool may_cut_record = !has_end_of_file && in->next + HEAD_MAX + TEXT_MAX > in->block_end;
-
-    if (in->next < in->block_start || may_cut_record) {
-        const ssize_t size = pread(in->fd, in->block, sizeof in->block, in->next);
-        in->block_start = in->next;
-        in->block_end = in->next + MAX(size, 0);
-    }
-}
-
-/* Make the next record the current one. Each has a type, a length and its text. The length is in
- * groups of 7 bits, the lowest first.
- * @return false: there are no more records */
-static bool records_read_next(struct reader *in) {
-    enum { MORE = 0x80, GROUP_BITS = 7 }; /* MORE: another group follows */
-
-    fill_block(in);
-    in->type = RECORD_NONE;
-    if (in->next + HEAD_MIN > in->block_end) {
-        return false;
-    }
-    in->records++;
-    if (in->records > RECORDS_MAX) {
-        return false;
-    }
-
-    const unsigned char *record = in->block + (in->next - in->block_start);
-    const size_t left = (size_t)(in->block_end - in->next);
-    size_t head = 1; /* the bytes of the head so far, beginning with the type */
-    size_t length = 0;
-    do {
-        length |= (size_t)(record[head] & (MORE - 1)) << (GROUP_BITS * (head - 1));
-        head++;
-    } while ((record[head - 1] & MORE) != 0 && head < HEAD_MAX && head < left);
-
-    const size_t present = MIN(length, left - head);
-    const size_t kept = MIN(present, (size_t)TEXT_MAX);
-    memcpy(in->text, record + head, kept);
-    in->text[kept] = '\0';
-    in->type = record[0];
-
-    /* A pointer record has the offset at which the file goes on, or 0 if it is unused. */
-    off_t target = 0;
-    if (in->type == RECORD_POINTER) {
-        target = records_parse_offset(in->text);
-    }
-    if (target > 0) {
-        in->next = target;
-    } else {
-        in->next += (off_t)(head + length);
-    }
-    return true;
-}
-
-/* Read the beginning of the next line of the message, and skip the further parts of a long line.
- * The text is "" at the empty line after the headers, and at the end of the message. */
-static void records_read_header_line(struct reader *in) {
-    bool is_within_line = in->type == RECORD_PART_OF_LINE;
-    while (records_read_next(in) && in->type != RECORD_AFTER_MESSAGE) {
-        if (in->type != RECORD_LINE && in->type != RECORD_PART_OF_LINE) {
-            continue;
-        }
-        if (!is_within_line) {
-            return;
-        }
-        is_within_line = in->type == RECORD_PART_OF_LINE;
-    }
-    in->text[0] = '\0';
 }
 
 /* ---- the list of the operator's hops ---- */
