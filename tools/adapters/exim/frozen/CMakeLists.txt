@@ -1,5 +1,5 @@
 # Only configurations from before 0.4.0 need these: see README.md.
-add_library(slotshare_exim MODULE dlfunc.c attach.c refusals.c slots.c)
+add_library(slotshare_exim MODULE dlfunc.c attach.c attempt_state.c boxes.c refusals.c replies.c slots.c waits.c)
 target_link_libraries(slotshare_exim PRIVATE slotshare_adapters)
 set_target_properties(slotshare_exim PROPERTIES PREFIX "" OUTPUT_NAME slotshare-exim
     INSTALL_RPATH "$ORIGIN/..")

@@ -43,9 +43,6 @@ int call_segment_and_log_errors(const struct settings *settings, struct call *ca
 
 /* ---- slots.c ---- */
 
-/** Call this before each child is forked, because it can return its connection to this process. */
-void slots_prepare_for_fork(void);
-
 /** Acquire a slot for a connection, or keep that of the last one if it could not be opened.
  * @param ends  "LOCAL PORT REMOTE PORT"; the first two are not known yet
  * @return as slotshare_acquire_for() */
@@ -62,20 +59,6 @@ int slot_on_smtp_greeting(const struct settings *settings,
 void slot_note_no_connection(const struct settings *settings,
                              const struct slotshare_connection *connection);
 
-/** Check whether this connection would get a slot now, without acquiring one.
- * @return SLOTSHARE_OK, SLOTSHARE_FULL, or an error. */
-int slot_check_available(const struct settings *settings,
-                         const struct slotshare_connection *connection, unsigned recipients);
-
-/** Report the receiver's reply in Exim's text about a failed delivery, if it has one that begins
- * with one of the digits. Exim can have several events about one reply. So after a reply that too
- * many connections are open or come too fast, no other is reported for this host until
- * slot_acquire().
- */
-void slot_report_smtp_reply(const struct settings *settings,
-                            const struct slotshare_connection *connection, const char *text,
-                            const char *digits);
-
 /**
  * Release the slots of all connections that this process no longer has, unless another process has
  * them.
@@ -89,6 +72,38 @@ void slots_release_closed(const struct settings *settings,
  */
 struct slotshare_connection names_for_limits(const struct settings *settings,
                                              const struct slotshare_connection *connection);
+
+/* ---- boxes.c ---- */
+
+/** Call this before each child is forked, because it can return its connection to this process. */
+void slots_prepare_for_fork(void);
+
+/** Put a copy of a descriptor into the box. A child has one connection at a time. */
+void box_put_descriptor(int keep);
+
+/** Close the copy in the box. The kernel does that if a message is read without its descriptor. */
+void box_empty(void);
+
+/* ---- waits.c ---- */
+
+/** Check whether this connection would get a slot now, without acquiring one.
+ * @return SLOTSHARE_OK, SLOTSHARE_FULL, or an error. */
+int slot_check_available(const struct settings *settings,
+                         const struct slotshare_connection *connection, unsigned recipients);
+
+/* ---- replies.c ---- */
+
+/** Report the receiver's reply in Exim's text about a failed delivery, if it has one that begins
+ * with one of the digits. Exim can have several events about one reply. So after a reply that too
+ * many connections are open or come too fast, no other is reported for this host until
+ * slot_acquire().
+ */
+void slot_report_smtp_reply(const struct settings *settings,
+                            const struct slotshare_connection *connection, const char *text,
+                            const char *digits);
+
+/** Let the next reply be reported, whatever its host. */
+void slot_forget_reported_reply(void);
 
 /* ---- refusals.c, which builds on the table of tools/adapters/lib/refused_hosts.h ---- */
 

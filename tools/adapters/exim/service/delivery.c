@@ -24,6 +24,8 @@
 enum { PARTS = 1 << 15, HOSTS = 4096 }; /* the sizes of the caches */
 enum { HOLD_MAX_MS = 15 * 60 * 1000 };  /* longest time for which waiting mail is not routed */
 enum { HOLD_AGE_DIVISOR = 4 };          /* below that, it is held for a quarter of its age */
+/* The turns of a few waiters at a slow pace, or the longest written one with its padding. */
+enum { PACED_MS = WRITTEN_PACE_MAX_MS + 3000 };
 
 uint64_t exim_hash(const char *text, uint64_t seed) {
     text = empty_if_null(text);
@@ -39,6 +41,24 @@ struct part *part_of(const struct request *request) {
         *part = (struct part){.cached.key = key};
     }
     part->cached.used_at = service_clock();
+    return part;
+}
+
+/* Forget what an earlier parent has done. The hold and `oversized` expire by their own times, and
+ * the account is begun at the first batch, from what the last delivery has left. */
+static void begin_delivery_of_part(struct part *part, pid_t parent) {
+    part->parent = parent;
+    part->recipients = 0;
+    part->is_postponed = false;
+    part->probe.host = NO_HOST_HASH;
+    part->stopped_host = NO_HOST_HASH;
+}
+
+struct part *part_in_delivery(const struct request *request, pid_t parent) {
+    struct part *part = part_of(request);
+    if (part->parent != parent) {
+        begin_delivery_of_part(part, parent);
+    }
     return part;
 }
 
@@ -86,6 +106,19 @@ struct parent *find_parent_delivery_process(const struct service *service,
 }
 
 /* ---- slots ---- */
+
+void drop_alias_of_other_host(struct request *request) {
+    if (request->alias != NULL && !host_notes_of(request->to.host)->has_alias) {
+        request->alias = NULL;
+    }
+}
+
+void allow_for_pace(struct service *service, struct request *request) {
+    if (request->wait_ms > TOKEN_WAIT_MS && request->wait_ms < PACED_MS &&
+        request_waits_only_for_pace(service, request)) {
+        request->wait_ms = PACED_MS;
+    }
+}
 
 int64_t estimate_recipients(const struct facts *facts, int64_t min_recipients) {
     const struct part *part = part_of(&facts->request);

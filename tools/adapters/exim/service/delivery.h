@@ -8,6 +8,7 @@
  * hosts together. A *part* is all addresses of a message in one domain. exim.h has the design.
  */
 #include <stdlib.h>
+#include <string.h>
 
 #include "shm/util/cache.h"
 #include "tools/adapters/exim/service/account.h"
@@ -44,6 +45,10 @@ struct facts {
      * (Exim macro SLOTSHARE_ELSE_HOLD). */
     int64_t else_hold;
 };
+
+static inline bool facts_have_event(const struct facts *facts, const char *name) {
+    return strcmp(facts->event, name) == 0;
+}
 
 enum { NO_HOST_HASH = 0, NO_TRANSPORT = 0 }; /**< for `stopped_host` and `probe` of a part */
 
@@ -101,14 +106,15 @@ struct exim_process {
     } parent;
     struct transport {
         /** How far it is with its current host. The order matters. transport.c lists the
-         * transitions of this and of `verdict`. */
+         * transitions. */
         enum {
             TRANSPORT_UNKNOWN,      /**< its earlier requests went to another service */
             TRANSPORT_CHOOSING,     /**< it has no connection */
             TRANSPORT_HIDING_ERROR, /**< it has none, and hides its retry record from other mail */
             TRANSPORT_CONNECTING    /**< it may connect, or has done so */
         } step;
-        /** Whether it may use its current host. The order matters to transport_is_refused(). */
+        /** Whether it may use its current host (host_choice.c). The order matters to
+         * transport_is_refused(). */
         enum {
             HOST_ALLOWED,
             HOST_DOUBTFUL, /**< Exim may skip it, because it was refused for another batch */
@@ -165,6 +171,9 @@ uint64_t exim_hash(const char *text, uint64_t seed);
 /** Find the part of a request. An unknown one replaces one that has not been used for long. */
 struct part *part_of(const struct request *request);
 
+/** As part_of(), but reset what is about one delivery if the part has had another parent. */
+struct part *part_in_delivery(const struct request *request, pid_t parent);
+
 /** Note that the host of a request has had no slot. */
 void part_postpone_for_lack_of_slot(const struct request *request);
 
@@ -177,6 +186,18 @@ struct exim_process *exim_find_process(const struct service *service, pid_t pid)
 /** Find the parent that delivers the message of a request. @return NULL: it is unknown */
 struct parent *find_parent_delivery_process(const struct service *service,
                                             const struct request *request);
+
+/** A wait that stands for none in the check before routing. With 0, only the number of waiters
+ * would be checked. */
+enum { TOKEN_WAIT_MS = 1 };
+
+/** Drop the alias unless it is known to belong to this host. The parent has no $transport_name, so
+ * only a transport can find that out. */
+void drop_alias_of_other_host(struct request *request);
+
+/** Wait longer if only a pace delays the mail. The mail's turn can be further away than a queue
+ * runner waits, and each queue run would then send only one message. */
+void allow_for_pace(struct service *service, struct request *request);
 
 /** Estimate the recipients of a batch, because Exim names them only if there is one.
  * @param min_recipients  the fewest that it has, unless the request has the word "single" */
@@ -206,20 +227,30 @@ void answer_no_slot(struct service *service, struct client *client, int result);
 /** Must mail wait after this result? */
 bool result_defers_mail(const struct request *request, int result);
 
-/* ---- parent.c ---- */
-
-/** As part_of(), but reset what is about one delivery if the part has had another parent. */
-struct part *part_in_delivery(const struct request *request, pid_t parent);
+/* ---- hold.c ---- */
 
 /** Answer the event "address": hold the mail, or let Exim route it. */
 void exim_answer_before_routing(struct service *service, struct client *client,
                                 const struct facts *facts);
 
+/* ---- parent.c ---- */
+
 /** Answer the event "routed": reserve a slot for a batch, or leave the batch in the queue. */
 void exim_answer_after_routing(struct service *service, struct client *client,
                                const struct facts *facts, struct parent *parent);
 
-/* ---- transport.c ---- */
+/* ---- host_choice.c, transport.c and further_message.c ---- */
+
+enum { CONNECTED_WAIT_MS = 5000 }; /**< longest wait for a rate limit while a connection is open */
+
+/** Refuse the transport this host and all further ones, and record the host and the domain for the
+ * short retry rule. If a probe is under way, the batches behind it are postponed, too. */
+void transport_refuse_host(struct service *service, const struct request *request,
+                           struct transport *transport);
+
+/** Make the transition to HOST_RENEWED: all effects of a refusal, and then its special case. */
+void transport_enter_renewed(struct service *service, struct client *client,
+                             struct transport *transport);
 
 /* These handle the events "host", tcp:connect, smtp:connect and smtp:ehlo, "further", and
  * tcp:close. Those that wait for a limit answer the client later. */
@@ -234,6 +265,12 @@ void exim_answer_further_message(struct service *service, struct client *client,
                                  const struct facts *facts, struct transport *transport);
 void exim_handle_tcp_close_event(struct service *service, struct process *process);
 
+/* ---- failure_events.c ---- */
+
+/** Answer the events about a failure. Exim also raises them if one of our limits has refused. */
+void exim_answer_failure_event(struct service *service, struct client *client,
+                               const struct facts *facts);
+
 /* ---- host_errors.c ---- */
 
 /** Note that the address of the request has accepted mail, which ends its outage. */
@@ -243,6 +280,12 @@ void host_errors_note_delivery(const struct facts *facts);
  * host the short retry rule. @return whether the host gets that rule */
 bool host_errors_note_failure(struct service *service, const struct facts *facts,
                               struct transport *transport);
+
+/* ---- process_age.c ---- */
+
+/** Could an earlier service have refused this process? If /proc does not show when it started,
+ * assume so, unless this service has seen its routing, or has run for long. */
+bool process_may_predate_service(const struct service *service, const struct part *part);
 
 /* ---- vain_waits.c ---- */
 

@@ -7,7 +7,7 @@
  * A delivery has a *parent*, which forks a *transport* for each batch of addresses. The parent can
  * postpone a batch without consequences, so it waits for the slot, and reserves it (parent.c).
  * To Exim, a refusal in the transport is a failure of the host, so that is the last resort
- * (transport.c), and a retry rule must undo it (retry_rule.c). Invariant: mail without a
+ * (host_choice.c), and a retry rule must undo it (retry_rule.c). Invariant: mail without a
  * slot neither bounces nor reaches a later host. If in doubt, Exim retries too early instead.
  * Later deliveries start the mail that was postponed (starts.h).
  *

@@ -4,11 +4,9 @@
  * transport for each *batch* of its addresses. Mail that the parent postpones stays in the queue
  * without a retry record, so this is the place to wait and to refuse.
  *
- * The parent asks at two steps:
- *
- * - Before routing, for each address. Mail whose host is known to be full is *held*: not routed.
- * - After routing, for each batch. It waits for a slot of the first host, and gets a *reservation*,
- *   which the transport claims (transport.c), or which soon expires.
+ * This file answers after routing; hold.c does before. Each batch waits for a slot of its first
+ * host, and gets a *reservation*, which the transport claims (host_choice.c), or which soon
+ * expires.
  *
  * A *probe* is a batch that goes ahead without a reservation, because only a transport can find out
  * whether Exim tries its host. A *part* is all addresses of a message in one domain.
@@ -25,26 +23,19 @@
  *
  *     none      at first, and after the greeting (transport.c) or the end of its process
  *     begun     begin_probe(); Exim has yet to fork its transport
- *     running   that transport has asked (transport.c); if it is refused, it sets stopped_host
+ *     running   that transport has asked (host_choice.c); if it is refused, it sets stopped_host
  *
  * facts->request never changes here. Its copy, client->request, is the question for the limits:
- * direct_to_known_hosts_and_check() prepares it before routing, and prepare_reservation() after.
+ * prepare_reservation() gives it the recipients and the wait of the batch.
  *
  * References such as deliver.c:4621 are to the source of Exim 4.96.
  */
-#include <stdlib.h>
-#include <string.h>
-#include <unistd.h>
-
 #include "base/macros.h"
-#include "shm/util/text.h"
 #include "tools/adapters/exim/service/delivery.h"
 #include "tools/adapters/exim/service/large_message.h"
-#include "tools/adapters/exim/service/queue_runs.h"
 #include "tools/adapters/exim/service/refund.h"
 #include "tools/adapters/exim/service/starts.h"
 #include "tools/adapters/lib/service/receipt.h"
-#include "tools/adapters/socket/base/backlog.h"
 
 enum {
     /* Exim forks a transport only when one of its processes is free (deliver.c:4621), which can
@@ -52,117 +43,8 @@ enum {
     RESERVED_MS = 5000,
     COUNTED_MS = 2000, /* the same if a rate limit has counted it, so that the count is timely */
     PROBE_MS = 5000,   /* longest wait of other batches for the outcome of a probe */
-    NO_WAIT_MS = 0,
-    /* A wait that stands for none in the check before routing. With 0, only the number of waiters
-       would be checked. */
-    TOKEN_WAIT_MS = 1,
-    /* The turns of a few waiters at a slow pace, or the longest written one with its padding. */
-    PACED_MS = WRITTEN_PACE_MAX_MS + 3000
+    NO_WAIT_MS = 0
 };
-
-/* Forget what an earlier parent has done. The hold and `oversized` expire by their own times, and
- * the account is begun at the first batch, from what the last delivery has left. */
-static void begin_delivery_of_part(struct part *part, pid_t parent) {
-    part->parent = parent;
-    part->recipients = 0;
-    part->is_postponed = false;
-    part->probe.host = NO_HOST_HASH;
-    part->stopped_host = NO_HOST_HASH;
-}
-
-struct part *part_in_delivery(const struct request *request, pid_t parent) {
-    struct part *part = part_of(request);
-    if (part->parent != parent) {
-        begin_delivery_of_part(part, parent);
-    }
-    return part;
-}
-
-/* Drop the alias unless it is known to belong to this host. The parent has no $transport_name, so
- * only a transport can find that out. */
-static void drop_alias_of_other_host(struct request *request) {
-    if (request->alias != NULL && !host_notes_of(request->to.host)->has_alias) {
-        request->alias = NULL;
-    }
-}
-
-/* Wait longer if only a pace delays the mail. The mail's turn can be further away than a queue
- * runner waits, and each queue run would then send only one message. */
-static void allow_for_pace(struct service *service, struct request *request) {
-    if (request->wait_ms > TOKEN_WAIT_MS && request->wait_ms < PACED_MS &&
-        request_waits_only_for_pace(service, request)) {
-        request->wait_ms = PACED_MS;
-    }
-}
-
-/* Make the request one for the host at which the part has last had no slot. */
-static void direct_to_last_host(struct service *service, struct request *request,
-                                struct part *part) {
-    request->to.host = part->host[0] != '\0' ? part->host : NULL;
-    drop_alias_of_other_host(request);
-    allow_for_pace(service, request);
-}
-
-/* Make the request one for all hosts that the operator has listed in SLOTSHARE_MXS. */
-static void direct_to_listed_hosts(struct request *request, const struct facts *facts) {
-    request->to.host = facts->mxs;
-    request->alias = NULL;
-}
-
-/* Direct the client's request to the hosts that are known without routing, and check them. While
- * the mail is held, that is the host of its last delivery. Otherwise, it is the listed hosts.
- * @return whether all of them are full; false if none is known, or the process has a connection */
-static bool direct_to_known_hosts_and_check(struct service *service, struct client *client,
-                                            const struct facts *facts, struct part *part) {
-    if (part->held_until > service_clock() && !facts->is_connected) {
-        direct_to_last_host(service, &client->request, part);
-        return check_slot_availability(service, &client->request) == SLOTSHARE_FULL;
-    }
-    if (facts->mxs != NULL && !facts->is_connected) {
-        direct_to_listed_hosts(&client->request, facts);
-        return check_any_host_has_slot(service, client) == SLOTSHARE_FULL;
-    }
-    return false;
-}
-
-/* Record that the addresses of a part, as far as they are known, wait in the queue. */
-static void note_held_address(struct service *service, struct client *client,
-                              const struct part *part) {
-    struct request *request = &client->request;
-    request->recipients = part->recipients;
-    backlog_note_message_waiting(service, request);
-    queue_runs_note_deferral();
-    starts_note_deferral(service, client);
-}
-
-/* Answer Exim's option hold_domains, which it expands once for each address. */
-void exim_answer_before_routing(struct service *service, struct client *client,
-                                const struct facts *facts) {
-    struct request *request = &client->request;
-    struct part *part = part_in_delivery(request, client->pid);
-
-    part->recipients++;
-    part->can_start = facts->can_start != 0;
-    if (request->wait_ms <= 0) {
-        request->wait_ms = TOKEN_WAIT_MS;
-    }
-
-    /* The first address decides for all. Otherwise Exim would split the message, and its first
-     * part would count the held recipients, too. The requests of later addresses still need their
-     * hosts, because the backlog records held mail by its limits. */
-    const bool is_full = direct_to_known_hosts_and_check(service, client, facts, part);
-    if (part->recipients == 1) {
-        /* A message whose refund awaits its retry needs a real attempt: see needs_probe(). */
-        part->is_held = is_full && !receipts_await_retry(exim_hash(request->message, 0));
-    }
-
-    if (part->is_held) {
-        note_held_address(service, client, part);
-    }
-    client_append(client, part->is_held ? "no mail waits: its host has no slot\n" : "ok\n");
-}
-
-/* ---- the reservation ---- */
 
 /* Answer that there is no slot. If a limit is full, a later delivery may start the message. */
 static void leave_in_queue(struct service *service, struct client *client, int result) {
@@ -320,41 +202,6 @@ static void reserve(struct service *service, struct client *client) {
     }
 }
 
-/* @return when a process has started, in ticks since the boot; 0: unknown */
-static unsigned long long process_start_time(pid_t pid) {
-    enum { FIELDS_AFTER_NAME = 20 }; /* in proc(5), comm is field 2, and starttime 22 */
-    char text[1024];
-    if (!read_proc_pid_file(pid, "stat", text, sizeof text)) {
-        return 0;
-    }
-
-    /* The program's name can have blanks, so count the fields from its closing parenthesis. */
-    const char *field = strrchr(text, ')');
-    for (int i = 0; i < FIELDS_AFTER_NAME; i++) {
-        if (field == NULL) {
-            return 0;
-        }
-        field = strchr(field + 1, ' ');
-    }
-    return field != NULL ? strtoull(field, NULL, 10) : 0;
-}
-
-/* Could an earlier service have refused this process? If /proc does not show when it started,
- * assume so, unless this service has seen its routing, or has run for long. */
-static bool process_may_predate_service(const struct service *service, const struct part *part) {
-    enum { LONG_DELIVERY_MS = 10 * 60 * 1000 };
-    static unsigned long long service_started;
-    const unsigned long long started = process_start_time(part->parent);
-    if (started == 0) {
-        return part->recipients == 0 && service_clock() - service->started_at < LONG_DELIVERY_MS;
-    }
-
-    if (service_started == 0) {
-        service_started = process_start_time(getpid());
-    }
-    return started < service_started;
-}
-
 static bool has_later_domains(const struct parent *parent, int64_t message_recipients) {
     return parent->recipients < message_recipients;
 }
@@ -365,7 +212,7 @@ static bool has_later_domains(const struct parent *parent, int64_t message_recip
  * 1. A wait blocks the later domains of the message. So only the last one keeps the long wait
  *    that new mail has from burst=, and the others get that of wait=.
  * 2. It does not wait if the settings forbid that, or after a wait that was in vain.
- * 3. If it waits at all, and only for a pace, it waits for at least PACED_MS. */
+ * 3. If it waits at all, and only for a pace, it waits as long as allow_for_pace() says. */
 static void prepare_reservation(struct service *service, struct request *request,
                                 const struct facts *facts, const struct parent *parent) {
     if (has_later_domains(parent, /* message_recipients = */ request->recipients)) {

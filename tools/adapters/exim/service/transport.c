@@ -15,40 +15,23 @@
  * transport has been refused a host, it is refused all further ones, which keeps the mail off a
  * backup.
  *
- * After a failure, Exim writes a *retry record*, which makes other mail skip the address. Our
- * answer to "host" can *hide* that record, by giving it a key that other mail does not look up. The
- * *short retry rule* (retry_rule.c) makes a record due after a second, and never bounces the mail.
- *
- * A transport has two state variables. `verdict` says whether it may connect. It begins as
- * HOST_ALLOWED:
- *
- *     from               event                                                    to
- *     ALLOWED            host: a new address is in renewed_until                  REFUSED
- *     ALLOWED            host: a new address may be refused for another batch     DOUBTFUL
- *     DOUBTFUL           host: no tcp:connect has come, so Exim has skipped it    REFUSED
- *     ALLOWED, DOUBTFUL  tcp:connect                                              ALLOWED
- *     any                it gets no slot, or its first message cannot be counted  RENEWED
- *     RENEWED, REFUSED   host or tcp:connect                                      REFUSED
- *     any                host or tcp:connect with facts->is_refused               REFUSED
- *     any                smtp:connect while `step` is TRANSPORT_UNKNOWN           REFUSED
+ * host_choice.c answers "host", and lists the transitions of a transport's `verdict`.
+ * further_message.c answers "further".
  *
  * `step` begins as TRANSPORT_UNKNOWN, and depends only on the last of these events. A transport
  * that has been refused a host ignores the second and the third.
  *
  *     host, tcp:close                 CHOOSING
  *     tcp:connect                     CONNECTING, also while it waits for the slot
- *     msg:host:defer (host_errors.c)  HIDING_ERROR if the record is to be hidden, or else CHOOSING
+ *     msg:host:defer (host_errors.c)  HIDING_ERROR to hide the retry record, or else CHOOSING
  *
- * Its other fields have these writers:
+ * Other fields of a transport have these writers:
  *
  *     pipelines  set by a banner before tcp:connect; cleared by tcp:close
  *     counted    set by end_leases(); cleared if the message must count again (also next_host.c)
- *     envelope   begun by enter_connecting() and at "further"; request.c adds the deferrals
+ *     envelope   begun by enter_connecting() and at "further"; failure_events.c adds the deferrals
  *
- * This file sets part->is_postponed and parent->is_incomplete, and never clears them. With either,
- * parent.c keeps the mail away from the fallback hosts for the rest of the delivery.
- *
- * References such as smtp.c:5767 are to the source of Exim 4.96.
+ * References such as smtp.c:760 are to the source of Exim 4.96.
  */
 #include <inttypes.h>
 #include <stdio.h>
@@ -56,78 +39,12 @@
 
 #include "tools/adapters/exim/service/attempt.h"
 #include "tools/adapters/exim/service/delivery.h"
-#include "tools/adapters/exim/service/grouping.h"
 #include "tools/adapters/exim/service/next_host.h"
 #include "tools/adapters/exim/service/refund.h"
 #include "tools/adapters/socket/base/backlog.h"
 #include "tools/adapters/socket/line/counting.h"
 
-enum {
-    CONNECTED_WAIT_MS = 5000,      /* longest wait for a rate limit while a connection is open */
-    RENEWED_MS = 10000,            /* see renewed_until */
-    OVERSIZED_MS = 60 * 60 * 1000, /* how long a batch is known to have too many recipients */
-    ADDRESSES = 4096,              /* the size of renewed_until */
-    BOTH_STAGES = 0 /* for count_stage(): count a message as an attempt, and as accepted */
-};
-
-/* If a refused address has a retry record that is due, Exim renews that one (smtp.c:5767). Other
- * mail would skip the address for a second, and go to the backup. So other mail is refused the
- * address until this time, in ms. The index is the hash of the address. Only the next three
- * functions use this table. */
-static int64_t renewed_until[ADDRESSES];
-
-/* Assume that Exim renews a retry record of the address that the transport has just been refused.
- * HOST_RENEWED is the special case of HOST_REFUSED in which the transport's next request can still
- * show that there is no such record. */
-static void assume_renewed_retry_record(struct transport *transport) {
-    transport->verdict = HOST_RENEWED;
-    renewed_until[transport->address % ADDRESSES] = service_clock() + RENEWED_MS;
-}
-
-static void forget_renewed_retry_record(uint64_t address) {
-    renewed_until[address % ADDRESSES] = 0;
-}
-
-static bool has_renewed_retry_record(uint64_t address) {
-    return renewed_until[address % ADDRESSES] > service_clock();
-}
-
-/* Give the domain of a request the short retry rule. A batch with a leader can have several domains
- * (grouping.h). It is recorded without a name, which makes the rule match all. */
-static void record_refused_domains(struct parent *parent, const struct request *request) {
-    const char *domain = grouping_has_leader(request) ? NULL : request->to.domain;
-    parent_record_name(parent, REFUSED_DOMAIN, domain);
-}
-
-/* Refuse the transport this host and all further ones, and record the host and the domain for the
- * short retry rule. If a probe is under way, the batches behind it are postponed, too. */
-static void transport_refuse_host(struct service *service, const struct request *request,
-                                  struct transport *transport) {
-    struct parent *parent = find_parent_delivery_process(service, request);
-    struct part *part = part_of(request);
-
-    transport->verdict = HOST_REFUSED;
-    part_keep_from_fallback(part);
-    if (part->probe.host != NO_HOST_HASH) {
-        part->stopped_host = part->probe.host;
-    }
-
-    parent_record_name(parent, REFUSED_HOST, request->to.host);
-    record_refused_domains(parent, request);
-    if (parent != NULL && parent->is_in_fallback) { /* Exim has regrouped the addresses */
-        parent->is_incomplete = true;
-    }
-}
-
-/* Make the transition to HOST_RENEWED: all effects of a refusal, and then its special case. */
-static void transport_enter_renewed(struct service *service, struct client *client,
-                                    struct transport *transport) {
-    part_postpone_for_lack_of_slot(&client->request);
-    transport_refuse_host(service, &client->request, transport);
-    attempt_note_refusal(service, client);
-    refund_note_refusal(service, client);
-    assume_renewed_retry_record(transport);
-}
+enum { OVERSIZED_MS = 60 * 60 * 1000 }; /* how long a batch is known to have too many recipients */
 
 /* The hook for a transport that gets no slot, or whose message cannot be counted. */
 static void on_slot_refused(struct service *service, struct client *client, int result) {
@@ -157,124 +74,6 @@ static const struct request_hooks delivery_hooks = {.granted = on_slot_granted,
                                                     .price = price_batch,
                                                     .counted = refund_note_counted};
 static const struct request_hooks callout_hooks = {.refused = answer_no_slot};
-
-/* ---- choosing a host ---- */
-
-static bool is_reservation_of_part(struct lease *lease, uint64_t part) {
-    return !lease_is_over(lease) && line_lease_of(lease)->exim.is_unclaimed &&
-           line_lease_of(lease)->exim.part == part;
-}
-
-/* @param limits  a result of hash_limits_of_request() */
-static bool lease_has_limits(struct lease *lease, uint64_t limits) {
-    return line_lease_of(lease)->exim.limits == limits;
-}
-
-/* Give the transport a slot that its parent has reserved for this part, if there is one. Batches of
- * one part can have different hosts, so take the last reservation with the same limits, or else the
- * last of all. */
-static void claim_reservation(struct service *service, const struct request *request,
-                              const struct process *process) {
-    const uint64_t part = part_of(request)->cached.key;
-    const uint64_t limits = hash_limits_of_request(service, request);
-    struct lease *best = NULL;
-
-    for (struct lease *lease = service->leases; lease != NULL; lease = lease->next) {
-        if (!is_reservation_of_part(lease, part)) {
-            continue;
-        }
-        const bool has_match = best != NULL && lease_has_limits(best, limits);
-        if (!has_match || lease_has_limits(lease, limits)) {
-            best = lease;
-        }
-    }
-
-    if (best != NULL) {
-        line_lease_of(best)->exim.is_unclaimed = false;
-        best->process = process;
-    }
-}
-
-/* Handle the first request of a transport. If the part's probe has no transport yet, take this for
- * it. */
-static void begin_transport(struct service *service, struct client *client,
-                            const struct facts *facts, struct process *process) {
-    const struct request *request = &client->request;
-    struct probe *probe = &part_of(request)->probe;
-    if (probe->transport == NO_TRANSPORT) {
-        probe->transport = client->pid;
-    }
-    claim_reservation(service, request, process);
-
-    if (facts->is_connected) { /* it has inherited a connection, so tcp:connect will not come */
-        attempt_note_host(service, client, facts);
-        (void)refund_note_transaction(service, client, facts);
-    }
-}
-
-/* Can another batch of this message have been refused the host? Without a complete list of the
- * refused hosts, assume so. */
-static bool may_be_refused_for_other_batch(const struct parent *parent,
-                                           const struct request *request) {
-    return parent == NULL || parent->is_incomplete ||
-           parent_has_name(parent, REFUSED_HOST, request->to.host);
-}
-
-/* Does the event "host" leave the transport refused? A refusal is final. HOST_DOUBTFUL becomes one,
- * too: tcp:connect would have ended the doubt, so Exim has skipped that host. */
-static bool must_refuse_host(const struct transport *transport, const struct facts *facts,
-                             uint64_t address, bool is_new_address) {
-    if (transport->verdict != HOST_ALLOWED || facts->is_refused) {
-        return true;
-    }
-    return is_new_address && has_renewed_retry_record(address);
-}
-
-/* Exim silently skips a host that was refused for another batch, unless the retry record has
- * another key (retry.c:161). No request may follow, so postpone the mail already. */
-static void enter_doubtful(struct transport *transport, struct parent *parent,
-                           const struct request *request) {
-    transport->verdict = HOST_DOUBTFUL;
-    part_keep_from_fallback(part_of(request));
-    record_refused_domains(parent, request);
-}
-
-/* Answer the event "host", which is Exim's option retry_include_ip_address. Exim expands it:
- *
- * - before it tries or skips an address, to look up the retry record. The address is then new.
- * - again after a failure, if it has found no record, to write one. The address is then the same.
- *
- * "ok" chooses the usual key for that record, and "no" the one that hides it. */
-void exim_answer_before_trying_host(struct service *service, struct client *client,
-                                    const struct facts *facts, struct process *process) {
-    const struct request *request = &client->request;
-    struct transport *transport = &process->exim->transport;
-    struct parent *parent = find_parent_delivery_process(service, request);
-    const uint64_t address = facts->address_key;
-    const bool is_new_address = address != transport->address;
-    const bool hides_error = !is_new_address && transport->step == TRANSPORT_HIDING_ERROR;
-
-    const bool is_first_request = transport->address == 0;
-    if (is_first_request) {
-        begin_transport(service, client, facts, process);
-    }
-
-    /* Exim asks again after the refusal, so the address has had no retry record to renew. */
-    if (transport->verdict == HOST_RENEWED && !is_new_address) {
-        forget_renewed_retry_record(address);
-    }
-
-    if (must_refuse_host(transport, facts, address, is_new_address)) {
-        transport_refuse_host(service, request, transport);
-    } else if (is_new_address && may_be_refused_for_other_batch(parent, request)) {
-        enter_doubtful(transport, parent, request);
-    }
-    transport->address = address;
-    transport->step = TRANSPORT_CHOOSING;
-
-    const bool uses_usual_retry_key = transport->verdict == HOST_ALLOWED && !hides_error;
-    client_append(client, uses_usual_retry_key ? "ok\n" : "no\n");
-}
 
 /* ---- a connection ---- */
 
@@ -570,117 +369,4 @@ void exim_handle_tcp_close_event(struct service *service, struct process *proces
     process->exim->transport.step = TRANSPORT_CHOOSING;
     process->exim->transport.pipelines = false;
     end_leases(service, process);
-}
-
-/* ---- a further message of a batch ---- */
-
-/* Have the limits of this request counted the transport's message at its last connection? */
-static bool has_limits_of_last_connection(struct service *service, const struct request *request,
-                                          const struct transport *transport) {
-    struct slotshare_explanation why;
-    struct limits_view limits = {0};
-    (void)read_limits_of_request(service, request, &why, &limits);
-    return limits.message_key == transport_counted_key(transport);
-}
-
-/* Count a message whose recipients are counted already. The library counts no message without a
- * recipient, so this costs one too many. To avoid that where possible, count nothing if no limit is
- * one of messages, and leave out the sender if none of its limits is.
- * @return as slotshare_count() */
-static int count_further_message(struct service *service, struct slotshare_connection to,
-                                 const struct limits_view *limits, int64_t stage) {
-    bool counts_messages = false;
-    bool counts_sender = false;
-    for (const struct bound *bound = limits->bound; bound < limits->bound + limits->count;
-         bound++) {
-        if (bound->unit == SLOTSHARE_UNIT_MESSAGES &&
-            (stage == BOTH_STAGES || bound_counts_accepted(bound))) {
-            counts_messages = true;
-            if (bound_is_by_sender(bound)) {
-                counts_sender = true;
-            }
-        }
-    }
-
-    /* Cut the sender from the binding, where it follows a comma. The source address stays. */
-    char binding[SLOTSHARE_BINDING_MAX + 1];
-    if (!counts_sender && to.binding != NULL) {
-        (void)snprintf(binding, sizeof binding, "%.*s", (int)strcspn(to.binding, ","), to.binding);
-        to.binding = binding;
-    }
-    if (!counts_messages) {
-        return SLOTSHARE_OK;
-    }
-    return count_stage(service->segment.handle, to, /* recipients = */ 1, stage, NULL);
-}
-
-/* Count a further message and answer, or schedule another call if a rate limit may soon admit it. A
- * refusal here is no failure of the host: Exim writes no retry record, and tries no backup. */
-static void wait_for_further_message(struct service *service, struct client *client) {
-    const struct request *request = &client->request;
-    struct slotshare_connection to = names_for_limits(service, request);
-    struct slotshare_explanation why;
-    struct limits_view limits;
-
-    int result = explain_connection(service, &to, /* recipients = */ 1, &why, &limits);
-    if (result == SLOTSHARE_OK) {
-        result = count_further_message(service, to, &limits, request->stage);
-    }
-    if (result == SLOTSHARE_OK) {
-        client_append(client, "ok\n");
-        return;
-    }
-
-    const bool may_wait =
-        result == SLOTSHARE_FULL && limits_find_futile(&limits, CONNECTED_WAIT_MS) == NULL;
-    if (may_wait) {
-        const bool is_scheduled = schedule_request_retry(service, client, wait_for_further_message);
-        if (is_scheduled) {
-            return;
-        }
-    }
-
-    if (result_defers_mail(request, result)) {
-        part_postpone_for_lack_of_slot(request);
-        refund_note_refusal(service, client);
-    }
-    answer_no_slot(service, client, result);
-}
-
-/* Turn the client's request into that for counting a further message. */
-static void prepare_further_request(struct client *client, const struct facts *facts) {
-    client->request.recipients = 1;
-    client->request.stage = facts->has_moved ? SLOTSHARE_COUNT_ACCEPTED : BOTH_STAGES;
-    client->deadline = service_clock() + CONNECTED_WAIT_MS;
-}
-
-/* Answer Exim's option authenticated_sender, before each MAIL FROM but the first.
- *
- * No event reports accepted recipients, so the envelope infers them from the deferred ones. Suppose
- * that a host takes 6 of 10 recipients, and defers 3 with 452 and 1 with 450. The envelope then has
- * left = 10, deferred = 4, and deferred_with_452 = 3. The next envelope has left = 4. If it is for
- * the same host, Exim offers only the 3 again (smtp.c:1359), so it begins with deferred = 1. At
- * another host, Exim offers all 4, and it begins with deferred = 0. */
-void exim_answer_further_message(struct service *service, struct client *client,
-                                 const struct facts *facts, struct transport *transport) {
-    const struct envelope last = transport->envelope;
-    /* Has the last MAIL FROM got some of its recipients deferred, but not all? */
-    const bool is_split = last.deferred > 0 && last.deferred < last.left;
-    transport->envelope = (struct envelope){.left = is_split ? last.deferred : last.left};
-
-    if (facts->has_moved) {
-        /* The new connection has counted an attempt. A quota counts a further message only if the
-         * last host has taken some recipients under the same limits. */
-        if (!is_split || !has_limits_of_last_connection(service, &client->request, transport)) {
-            client_append(client, "ok\n");
-            return;
-        }
-    } else {
-        /* The same host gets a further message, which all limits count. */
-        (void)refund_note_transaction(service, client, facts);
-        transport->envelope.deferred = last.deferred - last.deferred_with_452;
-    }
-
-    prepare_further_request(client, facts);
-    wait_for_further_message(service, client);
 }

@@ -1,0 +1,81 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * Answer the parent process of a delivery before it routes an address. Mail whose host is known to
+ * be full is *held*: it stays in the queue, and is not routed.
+ *
+ * A *part* is all addresses of a message in one domain. Without routing, its hosts are known in two
+ * ways: for a while after it has had no slot at one (part->held_until), or from the operator's
+ * list. client->request is the question for the limits, and is directed to those hosts.
+ */
+#include "tools/adapters/exim/service/delivery.h"
+#include "tools/adapters/exim/service/queue_runs.h"
+#include "tools/adapters/exim/service/starts.h"
+#include "tools/adapters/lib/service/receipt.h"
+#include "tools/adapters/socket/base/backlog.h"
+
+/* Make the request one for the host at which the part has last had no slot. */
+static void direct_to_last_host(struct service *service, struct request *request,
+                                struct part *part) {
+    request->to.host = part->host[0] != '\0' ? part->host : NULL;
+    drop_alias_of_other_host(request);
+    allow_for_pace(service, request);
+}
+
+/* Make the request one for all hosts that the operator has listed in SLOTSHARE_MXS. */
+static void direct_to_listed_hosts(struct request *request, const struct facts *facts) {
+    request->to.host = facts->mxs;
+    request->alias = NULL;
+}
+
+/* Direct the client's request to the hosts that are known without routing, and check them. While
+ * the mail is held, that is the host of its last delivery. Otherwise, it is the listed hosts.
+ * @return whether all of them are full; false if none is known, or the process has a connection */
+static bool direct_to_known_hosts_and_check(struct service *service, struct client *client,
+                                            const struct facts *facts, struct part *part) {
+    if (part->held_until > service_clock() && !facts->is_connected) {
+        direct_to_last_host(service, &client->request, part);
+        return check_slot_availability(service, &client->request) == SLOTSHARE_FULL;
+    }
+    if (facts->mxs != NULL && !facts->is_connected) {
+        direct_to_listed_hosts(&client->request, facts);
+        return check_any_host_has_slot(service, client) == SLOTSHARE_FULL;
+    }
+    return false;
+}
+
+/* Record that the addresses of a part, as far as they are known, wait in the queue. */
+static void note_held_address(struct service *service, struct client *client,
+                              const struct part *part) {
+    struct request *request = &client->request;
+    request->recipients = part->recipients;
+    backlog_note_message_waiting(service, request);
+    queue_runs_note_deferral();
+    starts_note_deferral(service, client);
+}
+
+/* Answer Exim's option hold_domains, which it expands once for each address. */
+void exim_answer_before_routing(struct service *service, struct client *client,
+                                const struct facts *facts) {
+    struct request *request = &client->request;
+    struct part *part = part_in_delivery(request, client->pid);
+
+    part->recipients++;
+    part->can_start = facts->can_start != 0;
+    if (request->wait_ms <= 0) {
+        request->wait_ms = TOKEN_WAIT_MS;
+    }
+
+    /* The first address decides for all. Otherwise Exim would split the message, and its first
+     * part would count the held recipients, too. The requests of later addresses still need their
+     * hosts, because the backlog records held mail by its limits. */
+    const bool is_full = direct_to_known_hosts_and_check(service, client, facts, part);
+    if (part->recipients == 1) {
+        /* A message whose refund awaits its retry needs a real attempt: see parent.c. */
+        part->is_held = is_full && !receipts_await_retry(exim_hash(request->message, 0));
+    }
+
+    if (part->is_held) {
+        note_held_address(service, client, part);
+    }
+    client_append(client, part->is_held ? "no mail waits: its host has no slot\n" : "ok\n");
+}
