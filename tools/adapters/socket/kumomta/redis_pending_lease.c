@@ -22,6 +22,7 @@
 #include "base/macros.h"
 #include "tools/adapters/socket/kumomta/redis_ready_queue.h"
 #include "tools/adapters/socket/kumomta/redis_reply.h"
+#include "tools/adapters/socket/kumomta/redis_skip_note.h"
 #include "tools/adapters/socket/kumomta/redis_slow_start.h"
 
 /* How long a new connection may keep a slot that another node wants, while slots move between
@@ -31,8 +32,6 @@ enum { TURN_MS = 5000 };
 /* A result besides those of the library: the lease's name still counts for a host that KumoMTA
  * has just been told to skip. */
 enum { NAME_IS_OUTDATED = INT_MAX };
-
-#define SKIP_NOTE "skip" /* the kind of a note, for names_find_queue_note() */
 
 /* ---- leases ---- */
 
@@ -92,7 +91,6 @@ void pending_lease_grant(struct service *service, struct client *client, const c
 enum {
     WAIT_MS = 30000,    /* longest time until the answer */
     IMPATIENT_MS = 200, /* least value to which that is lowered if KumoMTA gives up earlier */
-    AGAIN_MS = 4000,    /* after a refusal, KumoMTA asks again within this time */
     TRY_MS = 50,        /* slots can come from other processes and nodes, too */
     REFUSED_MAX = 64,   /* refused requests that are tried in each round; all ask again anyway */
     HOUR_MS = 60 * 60000
@@ -230,22 +228,6 @@ static void forget_pending_lease(struct service *service, struct pending_lease *
     free(pending);
 }
 
-void pending_lease_note_skipped_hosts(struct service *service, const char *binding,
-                                      const char *site) {
-    struct name_entry *note =
-        names_find_queue_note(service, SKIP_NOTE, binding, site, /* add = */ true);
-    if (note != NULL) {
-        note->quiet_until = service_clock() + AGAIN_MS;
-    }
-}
-
-/* Write the closed hosts that a request would have to count for. */
-static void list_blocking_hosts(slotshare *handle, const struct lease_name *name,
-                                char out[HOST_BYTES]) {
-    const struct slotshare_connection to = {.binding = name->to.binding, .host = name->to.host};
-    site_list_closed_hosts(handle, &to, name->skip, out, HOST_BYTES);
-}
-
 uint32_t pending_lease_hash_blocked(struct service *service, pid_t pid) {
     slotshare *handle = service->segment.handle;
     if (handle == NULL) {
@@ -268,20 +250,6 @@ uint32_t pending_lease_hash_blocked(struct service *service, pid_t pid) {
         }
     }
     return hash;
-}
-
-/* If KumoMTA has just been told to skip hosts of this site, use up the note about that.
- * @return true: there was such a note, and this name still counts for a closed host */
-static bool consume_skip_note(struct service *service, const struct lease_name *name) {
-    struct name_entry *note =
-        names_find_queue_note(service, SKIP_NOTE, name->to.binding, name->site, /* add = */ false);
-    char closed[HOST_BYTES] = "";
-
-    if (note != NULL && note->quiet_until > service_clock()) {
-        note->quiet_until = 0;
-        list_blocking_hosts(service->segment.handle, name, closed);
-    }
-    return closed[0] != '\0';
 }
 
 /* Acquire the slots of a pending lease, unless it has some that are still valid. */

@@ -12,11 +12,6 @@
 void pending_lease_grant(struct service *service, struct client *client, const char *name,
                          const char *id, int64_t duration_ms, struct site_slots *slots);
 
-/** Note that KumoMTA is told to skip hosts of a site. It keeps asking under its earlier name until
- * it gets an error, so a request that waits for such a host gets one. */
-void pending_lease_note_skipped_hosts(struct service *service, const char *binding,
-                                      const char *site);
-
 /** Return a hash of the requests that wait for a closed host of a site with an open one; 0: there
  * are none. When it changes, KumoMTA must configure its sites again to skip such hosts. */
 uint32_t pending_lease_hash_blocked(struct service *service, pid_t pid);

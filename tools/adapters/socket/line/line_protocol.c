@@ -7,7 +7,8 @@
  *     ok 17
  *
  * This file parses a line into client->request, and calls the function for its verb. The verbs that
- * a limit can refuse are answered in take.c, and the others here.
+ * a limit can refuse are answered in look.c, take.c and send.c, "waits" in refusal.c, and the
+ * others here.
  */
 #include "tools/adapters/socket/line/line_protocol.h"
 
@@ -20,7 +21,10 @@
 #include "tools/adapters/lib/sender_word.h"
 #include "tools/adapters/socket/base/backlog.h"
 #include "tools/adapters/socket/base/outcome.h"
-#include "tools/adapters/socket/line/take.h"
+#include "tools/adapters/socket/line/grant.h"
+#include "tools/adapters/socket/line/look.h"
+#include "tools/adapters/socket/line/refusal.h"
+#include "tools/adapters/socket/line/send.h"
 #include "tools/lib/safe_call.h"
 
 /* ---- parse a line ---- */

@@ -1,16 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
-/** What line_protocol.c needs of take.c, besides the steps in line_protocol.h. */
+/** The leases of the line protocol. */
 #include "tools/adapters/socket/line/line_protocol.h"
-
-/** Answer "look". */
-void answer_slot_availability_query(struct service *service, struct client *client);
-
-/** Answer "waits". */
-void answer_whether_recipient_waits(struct service *service, struct client *client);
-
-/** Answer that the request names no lease of its client. */
-void answer_unknown_slot_id(struct client *client);
 
 /** As find_own_lease(), but only if the slot is from the segment that is open now. */
 struct lease *find_lease_with_valid_slot(const struct service *service,
@@ -18,3 +9,7 @@ struct lease *find_lease_with_valid_slot(const struct service *service,
 
 /** Close the receipt of a lease's last message. */
 void close_receipt(struct lease *lease);
+
+/** Answer "take" with the result of the library. `slot` is valid only with SLOTSHARE_OK. */
+void grant_or_refuse(struct service *service, struct client *client, int result,
+                     slotshare_slot slot, uint64_t retry_ms);
