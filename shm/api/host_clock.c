@@ -19,7 +19,7 @@ int64_t host_clock_offset(const struct segment *segment) {
     return clock_offset != 0 ? clock_offset : wall_clock_offset(clock_boot());
 }
 
-void track_wall_clock(const struct segment *segment) {
+void host_clock_track(const struct segment *segment) {
     struct header *header = segment->header;
     const uint64_t now = clock_boot();
     const uint64_t jump_seen_at = atomic_load_explicit(&header->jumped, memory_order_relaxed);
@@ -46,7 +46,7 @@ int64_t slotshare_private_clock_jump(slotshare *handle, int64_t *lasts_s) {
         return 0;
     }
 
-    /* The day until a jump is accepted begins when track_wall_clock() first sees the jump. If it
+    /* The day until a jump is accepted begins when host_clock_track() first sees the jump. If it
      * has not yet, that will be at the next change of the limits.
      * relaxed: the numbers are only shown */
     uint64_t jump_seen_at = atomic_load_explicit(&segment->header->jumped, memory_order_relaxed);

@@ -10,4 +10,4 @@ int64_t host_clock_offset(const struct segment *segment);
 /** Let header.clock_offset follow the wall clock, but accept a jump only when it has lasted a
  * day. header.jumped is the time at which a pending jump was first seen, or 0.
  * relaxed: only the process that changes limits writes these */
-void track_wall_clock(const struct segment *segment);
+void host_clock_track(const struct segment *segment);

@@ -236,7 +236,7 @@ static int change_single_host_limits(struct change *change, int timeout_ms) {
 
     /* Finish the change of a process that has died in the middle of one. */
     caps_activate_pending_rules(segment);
-    track_wall_clock(segment);
+    host_clock_track(segment);
 
     result = edit_active_config(change);
     if (result == SLOTSHARE_OK) {

@@ -4,7 +4,7 @@
  * limit. It is either *adaptive*, and learns how many connections the receiver accepts, or a
  * *penalty*, which allows a fixed percentage of the open connections.
  *
- * record_reply_and_throttle() takes these steps:
+ * reply_record_and_throttle() takes these steps:
  *
  *   1. It ignores the reply if must_ignore_reply() says so.
  *   2. It completes the reply's *report*, and stores that in the ring (reply_ring.c).
@@ -145,7 +145,7 @@ static void apply_lower_throttle(const struct segment *segment, const struct rul
     }
 }
 
-void record_reply_and_throttle(const struct segment *segment, const struct ruleset *rules,
+void reply_record_and_throttle(const struct segment *segment, const struct ruleset *rules,
                                const struct ruleset_match *match, uint32_t index, const char *node,
                                struct report *report) {
     struct conf_override throttle;
@@ -274,6 +274,6 @@ void back_off_add_reported_reply(const struct segment *segment, uint32_t index, 
      * as "too fast". An adaptive throttle then ignores it, and the host that got it decides. */
     const enum reply_meaning meaning = reply_classify(&rules, stored.reply, NULL);
     if (reply_is_answered_by_throttle(&match, meaning != REPLY_TOO_MANY)) {
-        record_reply_and_throttle(segment, &rules, &match, index, node, &stored);
+        reply_record_and_throttle(segment, &rules, &match, index, node, &stored);
     }
 }

@@ -12,6 +12,6 @@ bool reply_is_answered_by_throttle(const struct ruleset_match *match, bool is_to
  * cases, the counter's cap is brought up to date.
  * @param node    the member that got the reply
  * @param report  is completed here */
-void record_reply_and_throttle(const struct segment *segment, const struct ruleset *rules,
+void reply_record_and_throttle(const struct segment *segment, const struct ruleset *rules,
                                const struct ruleset_match *match, uint32_t index, const char *node,
                                struct report *report);

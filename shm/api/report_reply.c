@@ -9,7 +9,7 @@
  *
  *   1. report_reply() classifies it as "too many", "too fast", "blocked" or none of them.
  *   2. throttle_for_reply() chooses the limit that it is probably about, or else the pace.
- *   3. record_reply_and_throttle() (reply_throttle.c) stores it as a *report*, and throttles the
+ *   3. reply_record_and_throttle() (reply_throttle.c) stores it as a *report*, and throttles the
  *      counter if there are enough recent reports about it.
  */
 #include "shm/api/report_reply.h"
@@ -97,10 +97,9 @@ static bool is_strike(const struct segment *segment, uint32_t index, uint32_t in
  * has learned is wrong then, so it is ended.
  * @param report  gets the counter's id
  * @return true: the pace alone answers the reply; false: the reply must go to the throttle */
-static bool add_strike_if_none_is_accepted(const struct segment *segment,
-                                           const struct slotshare_connection *connection,
-                                           uint32_t index, struct pacing_reply full_reply,
-                                           struct report *report) {
+static bool divert_strikes_to_pace(const struct segment *segment,
+                                   const struct slotshare_connection *connection, uint32_t index,
+                                   struct pacing_reply full_reply, struct report *report) {
     struct conf_override throttle;
     const uint32_t in_use = (uint32_t)counter_in_use(segment, &segment->counters[index]);
 
@@ -180,10 +179,10 @@ static int throttle_for_reply(const struct segment *segment,
 
         /* A receiver that turns out to limit the rate of connections gets only a pace. */
         if (back_off_is_adaptive(best[set]->back_off) &&
-            add_strike_if_none_is_accepted(segment, connection, index, full_reply, &own_report)) {
+            divert_strikes_to_pace(segment, connection, index, full_reply, &own_report)) {
             continue;
         }
-        record_reply_and_throttle(segment, &rules, best[set], index, ruleset_summary(&rules).node,
+        reply_record_and_throttle(segment, &rules, best[set], index, ruleset_summary(&rules).node,
                                   &own_report);
     }
 

@@ -44,7 +44,7 @@ static bool rates_fit_pending_config(struct control *control, uint32_t limits_ge
 
             control->fits.next = i;
             *more = checks_left == 0;
-            if (*more || exceeds_pending_share(segment, i)) {
+            if (*more || control_exceeds_pending_share(segment, i)) {
                 return false;
             }
             checks_left--;
@@ -66,7 +66,7 @@ static bool connections_fit_pending_config(struct control *control, const struct
     uint32_t checks_left = CHECKS_PER_CALL;
 
     for (int pass = 0; pass < FIT_PASSES; pass++) {
-        list_counters_in_use(control);
+        control_list_counters_in_use(control);
         for (uint32_t i = 0; i < control->used_count; i++) {
             struct sample *sample = &control->sample[control->used[i]];
             if (sample->fits == limits_gen) {
@@ -74,7 +74,7 @@ static bool connections_fit_pending_config(struct control *control, const struct
             }
 
             *more = checks_left == 0;
-            if (*more || exceeds_pending_share(segment, control->used[i])) {
+            if (*more || control_exceeds_pending_share(segment, control->used[i])) {
                 return false;
             }
             checks_left--;

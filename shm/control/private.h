@@ -17,12 +17,13 @@ struct control {
 
     uint32_t round;   /* the number of runs of count_waiting_threads() */
     uint64_t counted; /* when it last ran, in ms of CLOCK_BOOTTIME */
-    uint32_t walk;    /* the number of runs of list_counters_in_use() */
+    uint32_t walk;    /* the number of runs of control_list_counters_in_use() */
 
     struct outcome_cursor outcomes;
     struct trimming trimming;
 
-    /* The counters that list_counters_in_use() has found. The array has space for all counters. */
+    /* The counters that control_list_counters_in_use() has found. The array has space for all
+     * counters. */
     uint32_t used_count;
     uint32_t *used;
 

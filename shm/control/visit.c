@@ -23,7 +23,7 @@
 
 /* Relaxed reads (READ) are enough here, because the next visit sees what changes meanwhile. */
 
-void record_counter_in_use(struct control *control, uint32_t index, uint64_t held_ms) {
+void control_record_counter_in_use(struct control *control, uint32_t index, uint64_t held_ms) {
     struct sample *sample = &control->sample[index];
     const uint32_t age_ms = held_ms < UINT32_MAX ? (uint32_t)held_ms : UINT32_MAX;
 
@@ -35,7 +35,7 @@ void record_counter_in_use(struct control *control, uint32_t index, uint64_t hel
     sample->oldest_ms = MAX(age_ms, sample->oldest_ms);
 }
 
-void list_counters_in_use(struct control *control) {
+void control_list_counters_in_use(struct control *control) {
     const struct segment *segment = &control->handle->segment;
     const uint32_t table_size = counter_count(segment);
     const uint64_t now = clock_coarse();
@@ -49,7 +49,7 @@ void list_counters_in_use(struct control *control) {
         if (slot_state(READ(slot->word)) != SLOT_FREE && index < table_size) {
             const uint64_t since = clock_tick_ms(READ(slot->since));
             /* The time is at least 1, because 0 means that no slot is held. */
-            record_counter_in_use(control, index, now > since ? now - since : 1);
+            control_record_counter_in_use(control, index, now > since ? now - since : 1);
         }
     }
 
@@ -60,7 +60,7 @@ void list_counters_in_use(struct control *control) {
             break;
         }
         if (counter_carried_over_connections(&segment->counters[i]) > 0) {
-            record_counter_in_use(control, i, /* held_ms = */ 0);
+            control_record_counter_in_use(control, i, /* held_ms = */ 0);
         }
     }
 }
@@ -78,8 +78,8 @@ static bool visit_counter_if(struct control *control, uint32_t index, counter_fi
     return visit(&counter, arg) != 0;
 }
 
-void visit_counter_list(struct control *control, const uint32_t *list, uint32_t count,
-                        counter_filter filter, control_visitor visit, void *arg) {
+void control_visit_counter_list(struct control *control, const uint32_t *list, uint32_t count,
+                                counter_filter filter, control_visitor visit, void *arg) {
     for (uint32_t i = 0; i < count; i++) {
         if (visit_counter_if(control, list[i], filter, visit, arg)) {
             return;
@@ -99,7 +99,7 @@ static void visit_counter_set(struct control *control, const _Atomic uint64_t *s
     }
 }
 
-bool exceeds_pending_share(const struct segment *segment, uint32_t index) {
+bool control_exceeds_pending_share(const struct segment *segment, uint32_t index) {
     const int32_t base_share = caps_pending_base_share(segment, index);
     return base_share >= 0 && counter_in_use(segment, &segment->counters[index]) > base_share;
 }
@@ -135,8 +135,9 @@ static void await_next_clock_tick(void) {
 
 void control_each_counter_over_reserve(struct control *control, control_visitor visit, void *arg) {
     await_next_clock_tick();
-    list_counters_in_use(control);
-    visit_counter_list(control, control->used, control->used_count, is_above_reserve, visit, arg);
+    control_list_counters_in_use(control);
+    control_visit_counter_list(control, control->used, control->used_count, is_above_reserve, visit,
+                               arg);
 }
 
 uint32_t control_each_rate_limit_over_reserve(struct control *control, uint32_t from,
@@ -159,9 +160,9 @@ uint32_t control_each_rate_limit_over_reserve(struct control *control, uint32_t 
 
 void control_each_counter_over_pending_share(struct control *control, control_visitor visit,
                                              void *arg) {
-    list_counters_in_use(control);
-    visit_counter_list(control, control->used, control->used_count, exceeds_pending_share, visit,
-                       arg);
+    control_list_counters_in_use(control);
+    control_visit_counter_list(control, control->used, control->used_count,
+                               control_exceeds_pending_share, visit, arg);
 }
 
 /* A filter that accepts every counter, and clears its bit in the set of wanted counters.

@@ -34,7 +34,7 @@ static void add_contended_counters(struct control *control, const struct segment
             return;
         }
         if (READ(segment->counters[i].contended) && control->sample[i].walk != control->walk) {
-            record_counter_in_use(control, i, /* held_ms = */ 0);
+            control_record_counter_in_use(control, i, /* held_ms = */ 0);
         }
     }
 }
@@ -56,7 +56,7 @@ static void take_used_list_as_busy(struct control *control) {
 static void begin_busy_round(struct control *control) {
     const struct segment *segment = &control->handle->segment;
 
-    list_counters_in_use(control);
+    control_list_counters_in_use(control);
     add_contended_counters(control, segment);
     take_used_list_as_busy(control);
     control->busy_rates = (struct busy_rates){.listing = true, .shift = control->busy_rates.shift};
@@ -162,8 +162,8 @@ static bool visit_next_busy_counters(struct control *control, control_visitor vi
     const uint32_t count = MIN(unvisited, VISITS_PER_CALL);
 
     control->busy_at += count; /* so the slice to visit ends at busy_at */
-    visit_counter_list(control, control->busy + control->busy_at - count, count,
-                       /* filter = */ NULL, visit, arg);
+    control_visit_counter_list(control, control->busy + control->busy_at - count, count,
+                               /* filter = */ NULL, visit, arg);
     return count < unvisited;
 }
 

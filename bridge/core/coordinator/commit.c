@@ -232,7 +232,7 @@ void coordinator_commit_if_ready(struct core *core, uint64_t now) {
     if (!may_commit_pending_config(core) || core->member.applying != 0) {
         return;
     }
-    if (!quarantine_commit_awaits_inheritance(core, now)) {
+    if (!quarantine_await_inheritance(core, now)) {
         commit_pending_config(core, now);
     }
 }

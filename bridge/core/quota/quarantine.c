@@ -251,7 +251,7 @@ static void request_inheritance_from_dead(struct core *core, uint64_t now) {
 
 /* Rule 62: before it removes a dead member, the coordinator inherits and stores what that member
  * has borrowed. If storing takes longer than a session, the commit goes on with a larger bound. */
-bool quarantine_commit_awaits_inheritance(struct core *core, uint64_t now) {
+bool quarantine_await_inheritance(struct core *core, uint64_t now) {
     const struct inheritance_from_dead *from_dead = &core->quota.from_dead;
 
     if (from_dead->began == 0 && core->holds && core->pending_holds) {

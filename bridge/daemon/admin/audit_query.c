@@ -93,7 +93,7 @@ static bool end_of_override_waits(const struct listing *listing, const struct da
     if (override->over || changes_contain_override(changes, override)) {
         return false;
     }
-    if (daemon_committed_limit(daemon, override) != override->limit) {
+    if (daemon_section_limit_in_force(daemon, override) != override->limit) {
         return false;
     }
 
@@ -113,7 +113,7 @@ static struct change_status status_of_live_override(const struct listing *listin
     if (changes_contain_override(&committed->changes, override)) {
         return plain_status(CHANGE_IN_FORCE);
     }
-    return status_of_uncommitted_change(listing, daemon_committed_limit(daemon, override) ==
+    return status_of_uncommitted_change(listing, daemon_section_limit_in_force(daemon, override) ==
                                                      override->limit);
 }
 

@@ -28,7 +28,8 @@ static int32_t find_overridden_limit(const struct conf *conf, struct ruleset rul
     return LIMIT_UNKNOWN;
 }
 
-int32_t daemon_committed_limit(const struct daemon *daemon, const struct conf_override *override) {
+int32_t daemon_section_limit_in_force(const struct daemon *daemon,
+                                      const struct conf_override *override) {
     const struct configs *configs = &daemon->configs;
 
     if (!daemon->serving || configs->committed.conf == NULL) {

@@ -44,11 +44,12 @@ json_t *daemon_audit_node_entry(const struct daemon *daemon, const struct conf_n
                                 const char *kind);
 
 /** Return the limit that the section of an override has now; -1: none; or LIMIT_UNKNOWN. */
-int32_t daemon_committed_limit(const struct daemon *daemon, const struct conf_override *override);
+int32_t daemon_section_limit_in_force(const struct daemon *daemon,
+                                      const struct conf_override *override);
 
 /** Record an operator's changes in a cluster.
  * @param before  the list without them
- * @param from    daemon_committed_limit() of the first override, before the change */
+ * @param from    daemon_section_limit_in_force() of the first override, before the change */
 void daemon_audit_changes(struct daemon *daemon, const struct conf_changes *changes,
                           const struct conf_changes *before, int32_t from);
 

@@ -265,7 +265,7 @@ int32_t daemon_apply_local_changes(struct daemon *daemon, const struct conf_chan
     int32_t former_limit = LIMIT_UNKNOWN;
 
     if (made->overrides > 0) {
-        former_limit = daemon_committed_limit(daemon, made->override);
+        former_limit = daemon_section_limit_in_force(daemon, made->override);
     }
 
     *outcome = (struct reload_outcome){.result = RELOAD_REFUSED};

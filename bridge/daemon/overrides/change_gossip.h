@@ -22,7 +22,8 @@ bool daemon_apply_and_gossip_changes(struct daemon *daemon, const struct conf_ch
                                      const char *why);
 /** Merge, propose and audit changes that are made on this node, and have them sent to the members.
  * @param outcome  as of daemon_reload(); RELOAD_REFUSED: nothing has changed
- * @return daemon_committed_limit() of the first override before the change, or LIMIT_UNKNOWN */
+ * @return daemon_section_limit_in_force() of the first override before the change, or LIMIT_UNKNOWN
+ */
 int32_t daemon_apply_local_changes(struct daemon *daemon, const struct conf_changes *made,
                                    const char *why, struct reload_outcome *outcome);
 /** Return whether a node is left that takes slots.

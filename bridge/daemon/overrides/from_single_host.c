@@ -23,7 +23,7 @@ static bool override_lowers_limit(const struct daemon *daemon,
     if (existing != NULL && !existing->over) {
         current_limit = existing->limit;
     } else {
-        current_limit = daemon_committed_limit(daemon, override);
+        current_limit = daemon_section_limit_in_force(daemon, override);
     }
 
     /* As unsigned numbers, "unlimited" and "unknown" are the highest limits. */

@@ -69,7 +69,7 @@ static bool caller_needs_earlier_counters_too(const slotshare *handle,
     if (shortage != SHORT_FULL || position >= count_connection_limits(counters)) {
         return false;
     }
-    return !waiter->will_wait || waiter->has_lost;
+    return !waiter->will_wait || waiter->has_moved_in_vain;
 }
 
 /* Rule 37: a connection acquires its slots in a fixed order. So also request a slot of each counter

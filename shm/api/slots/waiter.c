@@ -94,12 +94,13 @@ static bool is_reserving(const struct waiter *waiter) {
     return waiter->reserved_until != 0;
 }
 
-/* Count a move if it follows a sleep. has_lost outlasts the reservations, which reset the count. */
+/* Count a move if it follows a sleep. has_moved_in_vain outlasts the reservations, which reset the
+ * count. */
 static void count_futile_move(struct waiter *waiter) {
     if (waiter->slept) {
         waiter->futile_moves++;
     }
-    waiter->has_lost = waiter->has_lost || waiter->futile_moves >= FUTILE_MOVES;
+    waiter->has_moved_in_vain = waiter->has_moved_in_vain || waiter->futile_moves >= FUTILE_MOVES;
 }
 
 /* @param has_claim  the waiter has claimed capacity of the rate limit that it leaves */

@@ -41,7 +41,7 @@ uint64_t waiter_max_sleep_ms(const slotshare *handle, const struct thread *self,
  * releases nothing. */
 static inline void waiter_forget_reservations(struct waiter *waiter) {
     waiter->futile_moves = 0;
-    waiter->has_lost = false;
+    waiter->has_moved_in_vain = false;
     waiter->reserved_until = 0;
     waiter->doublings = 0;
     waiter->kept_rate = 0;

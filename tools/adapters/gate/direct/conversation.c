@@ -20,7 +20,7 @@ enum { REPLY_CODE_LENGTH = 3 };
 
 /* SMTP_BUSY keeps the gate from sending a FIN. So it also stands for a connection whose sequence
  * numbers are unknown, that is closing, that conntrack has lost, or whose command is held. */
-enum smtp_phase watch_smtp_phase(const struct flow *flow) {
+enum smtp_phase conversation_smtp_phase(const struct flow *flow) {
     const struct wire *wire = flow->wire;
 
     if (!wire->is_answered || !wire->has_numbers) {

@@ -411,7 +411,7 @@ const struct mode direct_mode = {.start = start_direct_mode,
                                  .refuse = fallback_refuse_or_put_off,
                                  .save = flow_store_write,
                                  .check = check_flow,
-                                 .phase = watch_smtp_phase,
+                                 .phase = conversation_smtp_phase,
                                  .close_idle = ending_half_close,
                                  .cut = abort_flow,
                                  .ended = wire_remove_flow};

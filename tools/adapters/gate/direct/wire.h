@@ -219,4 +219,4 @@ void watch_check_flow_if_due(struct flow *flow, int64_t now);
 void conversation_track_packet(struct flow *flow, const struct packet *packet, bool is_reply);
 
 /** The operation `phase` of struct mode. */
-enum smtp_phase watch_smtp_phase(const struct flow *flow);
+enum smtp_phase conversation_smtp_phase(const struct flow *flow);
