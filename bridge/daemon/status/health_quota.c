@@ -105,9 +105,10 @@ static void add_assumed_usage_problem(struct daemon *daemon, enum control_cause 
     static const struct {
         const char *about, *description, *amount;
     } texts[] = {
-        [CONTROL_CAUSE_BOOT] = {.about = "crash",
-                                .description = "it has crashed, so quotas are a little lower",
-                                .amount = "up to 2% of each quota"},
+        [CONTROL_CAUSE_BOOT] =
+            {.about = "crash",
+             .description = "slotshare was not stopped cleanly, so quotas are a little lower",
+             .amount = "up to 2% of each quota"},
         [CONTROL_CAUSE_STATE] = {.about = "state",
                                  .description = "its state was lost",
                                  .amount = "all that it could have sent under each quota"},

@@ -454,7 +454,7 @@ int slotshare_trouble(slotshare *handle, char *text, size_t size) {
                   "containers on this machine count their connections separately, because each has "
                   "its own %s, so limits can be exceeded. Start all of them with one volume: "
                   "-v slotshare:%.*s. If you want separate limits, give each container another "
-                  "'segment' in [node]",
+                  "'segment' in [node] and in its mail server's settings, and restart it",
                   segment->path, directory_length, segment->path);
         return EXDEV;
     }

@@ -140,7 +140,7 @@ static void add_segment_problems(const struct snapshot *snapshot, struct problem
 
     if (snapshot->problem[0] != '\0') {
         facts.cost = snapshot->problem;
-        problem_add(out, &facts, "the segment needs an operator");
+        problem_add(out, &facts, "slotshare's shared memory has a problem");
     }
 
     if (snapshot->damaged) {

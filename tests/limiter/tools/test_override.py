@@ -9,6 +9,7 @@ import unittest
 
 from kit.support import (BAD_CONFIG, CONFIG, FULL, HOST, LIMIT_LINE, SHMSTAT, SLOTSHARE, UNAVAILABLE,
                          USAGE, Case, eventually, serve_dns)
+from kit.terminal import Terminal
 
 NAMES = ("--host", HOST)
 
@@ -30,6 +31,14 @@ class Override(Case):
                                         *(names or NAMES))
         self.assertEqual((status, errors), (0, ""))
         return json.loads(out)
+
+    def test_a_terminal_is_told_that_it_is_cleared(self):
+        self.make_segment()
+        self.done("set", *NAMES, "0", "--for", "1h")
+        terminal = Terminal([SLOTSHARE, "override", "clear", *NAMES], self.environment)
+        self.addCleanup(terminal.close)
+        terminal.until("the answer", lambda t: b"\n" in t.raw)
+        self.assertEqual(terminal.raw, b"cleared\r\n")
 
     def test_lower_higher_and_cleared(self):
         self.make_segment()
