@@ -5,7 +5,8 @@
  * All waits of a process for slots share the time of wait=. It does not wait if that is *futile*,
  * because a limit is closed or cannot admit it in time, or if enough others wait already. *New
  * mail*, which no queue runner has started, has the time of burst= instead. It waits in slices, and
- * only while the limit that refuses keeps giving slots to others.
+ * only while the limit that refuses keeps giving slots to others. A second connection to the same
+ * host is an exception: it has a time of its own, and waits however many others do.
  */
 #include "tools/adapters/exim/frozen/waits.h"
 

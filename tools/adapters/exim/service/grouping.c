@@ -19,14 +19,14 @@
  *     grouped   check_grouping_for_host(), if the check passes  is_decided_by(), and is_grouped
  *     apart     those two if they fail; give_up_grouping()      is_decided_by(), not is_grouped
  *
- * The last phase lasts until the next delivery sorts. Transports, and that delivery before its
- * routing, ask under other process IDs, so they read it without a test of the parent. The leader
- * outlasts a delivery, until a sort finds that it is no member.
+ * A message stays grouped or apart after its delivery, until the next one sorts. Transports, and
+ * that delivery before its routing, ask under other process IDs, so they read the phase without a
+ * test of the parent. The leader outlasts a delivery, until a sort finds that it is no member.
  *
  * The members of a message form a list, in which each names the one before it. Messages and domains
  * are in caches of a fixed size, so any link of that list can be forgotten. A walk begins at
  * routing.last_domain, and follows previous_domain(). After routing.domains names it reaches "", or
- * earlier NULL if a link is forgotten.
+ * earlier NULL if a link is forgotten. may_be_grouped() then fails, and the other walks just stop.
  */
 #include "tools/adapters/exim/service/grouping.h"
 

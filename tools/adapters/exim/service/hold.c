@@ -70,7 +70,8 @@ void exim_answer_before_routing(struct service *service, struct client *client,
      * hosts, because the backlog records held mail by its limits. */
     const bool is_full = direct_to_known_hosts_and_check(service, client, facts, part);
     if (part->recipients == 1) {
-        /* A message whose refund awaits its retry needs a real attempt: see parent.c. */
+        /* A message whose refund awaits its retry needs a real attempt: see needs_probe() in
+         * parent.c. */
         part->is_held = is_full && !receipts_await_retry(exim_hash(request->message, 0));
     }
 

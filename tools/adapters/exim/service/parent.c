@@ -11,8 +11,8 @@
  * A *probe* is a batch that goes ahead without a reservation, because only a transport can find out
  * whether Exim tries its host. A *part* is all addresses of a message in one domain.
  *
- * Three marks of a part decide about its later mail. part_postpone_for_lack_of_slot() sets all,
- * so a new refusal of a batch should follow postpone_batch().
+ * Three marks of a part decide about its later mail. part_postpone_for_lack_of_slot() sets all
+ * three, and part_keep_from_fallback() only the first.
  *
  *     mark              effect                                         lasts
  *     is_postponed      no batch goes to a fallback host               for this delivery

@@ -14,7 +14,7 @@
  * about it. They change a batch as follows:
  *
  *     event                      change
- *     a new transaction          `offered` takes over `deferred`; the rest is cleared
+ *     a new transaction          `offered` takes over `deferred`, but see begin_transaction()
  *     tcp:connect, greeting      set and clear awaits_greeting
  *     4xx reply to RCPT          `deferred` rises by one
  *     refusal, certain failure   `deferred` rises to `offered`

@@ -4,10 +4,11 @@
  * lease. These are in a list, oldest first, and are tried again every TRY_MS. Each has two phases:
  *
  * 1. The client awaits its answer, from begin_awaiting_answer() to end_awaiting_answer(). It gets
- * the lease, an error, or a refusal when its time is over.
- * 2. After a refusal, begin_trying_ahead() keeps trying for AGAIN_MS, so that the cluster still
- *    sees the demand. Slots that it gets are kept for the next request of the same process under
- *    the same name, which takes over the pending lease. Any other answer skips this phase.
+ *    the lease, an error, or a refusal when its time is over.
+ * 2. After a refusal, the service keeps trying for AGAIN_MS (begin_trying_ahead()), so that the
+ *    cluster still sees the demand. Slots that it gets are kept for the next request of the same
+ *    process under the same name, which takes over the pending lease. Any other answer skips this
+ *    phase.
  */
 #include "tools/adapters/socket/kumomta/redis_pending_lease.h"
 

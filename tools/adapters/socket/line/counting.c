@@ -3,7 +3,7 @@
  * Decide when the message of a request is counted by the rate limits, and count it. The first line
  * that applies decides (enum counting is in client.h):
  *
- *     no attempt                                  COUNT_NOW with a message, else COUNT_NEVER
+ *     the request lacks the flag "attempt"        COUNT_NOW with a message, else COUNT_NEVER
  *     limits unknown, or none for messages        COUNT_NOW
  *     the same limits have counted it before      COUNT_NEVER
  *     the limits cannot count it later            with the slot
