@@ -13,9 +13,10 @@
  *     rate, changes to unlimited     they fit, or nobody gets more     dropped
  *     rate, otherwise                they fit, or nobody gets more     carried over
  *
- * A limit *changes* if it falls, is divided differently or switches its `enforce`. The counter of a
- * dropped account starts again from the new base shares. Otherwise members keep their shares.
- * accounts/carry_over.c does that part.
+ * A limit *changes* if it falls, is divided differently, gets another window or switches its
+ * `enforce`. The counter of a dropped account starts again from the new base shares. Otherwise
+ * members keep their shares, but of a rate limit that changes at most their new base shares
+ * (rule 43). accounts/carry_over.c moves or drops the accounts.
  *
  * "Rule N" refers to docs/internals/protocol-rules.md.
  */

@@ -175,8 +175,8 @@ static bool define_counter_in_core(struct counter_ids *ids, uint32_t key, const 
     const struct core_limit pending = look_up_limit(&pending_rules, name, current);
     current = is_known(current.slots) ? current : pending;
 
-    /* Nothing is left to divide then, so stop enforcing before the commit, which needs all members.
-     */
+    /* Without its only limit, a counter has nothing left to divide. So stop enforcing it before the
+     * commit, which needs all members. */
     struct ruleset_match match;
     if (only_limit_is_being_dropped(&rules, &pending_rules, name, &match)) {
         current.observed = true;

@@ -14,9 +14,10 @@
  *   or a new grant can lift it earlier.
  *
  * Each counter has its own ceiling, but all share two times in daemon->throttles:
- * - ceiling_set_at: when any ceiling was last set. All waits count from then, so a new ceiling on
- *   one counter also delays the raising and lifting of the others.
- * - session_seen_at: when a review last found a session with the present coordinator.
+ * - ceiling_set_at: when any ceiling was last set. The waits before raising or lifting count from
+ *   then, so a new ceiling on one counter also delays those of the others.
+ * - session_seen_at: when a review last found a session with the present coordinator. The wait
+ *   before a ceiling is set to the reserve counts from then.
  */
 #include "bridge/daemon/driver/throttle_ceiling.h"
 
