@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 /* Follow the conversation of an open connection from its packets, in the direct mode. This has
- * three results, which `struct wire` keeps:
+ * three results:
  *
  * - The sequence numbers of both sides, with which ending.c forges packets.
- * - Which side has sent last (`is_answered`), and when.
+ * - Which side has sent last (`is_answered`), and when (the flow's `active_at`).
  * - A guess at the SMTP phase (`talk`), by which eviction.c decides whether the flow is idle.
  *
  * The receiver's refusals are reported on the way. A local program's socket can correct who has

@@ -17,8 +17,9 @@
  *   FIN sent     FORGED_FIN         the receiver acknowledges the FIN       FIN acked
  *                                   no acknowledgement within FIN_MS        open
  *   FIN acked    FORGED_FIN_ACKED   the receiver sends its FIN              both closed
- *   both closed  the same           the program acknowledges that FIN       gone
- *   these three                     the receiver goes on, or closes first   open
+ *   both closed  the same           the program acks it, or LAST_ACK_MS     gone
+ *   these three                     the program was faster                  open
+ *                                   the receiver has closed by itself       open
  *                                   the program's own FIN takes its place   open
  *
  * These three are FLOW_LEAVING. "Both closed" has FIN_OF_RECEIVER, and no slot any more.
@@ -110,7 +111,7 @@ void ending_refuse_syn_and_log(const struct flow *flow, uint32_t isn, const char
 
 /* ---- leaving ---- */
 
-/* The gate's FIN has the first sequence number that the receiver had not acknowledged. That field
+/* The gate's FIN has the first sequence number that the receiver had not acknowledged. `acked`
  * does not advance while the flow is leaving. */
 static uint32_t fin_seq(const struct wire *wire) {
     return wire->acked;

@@ -16,6 +16,9 @@
  *   count messages, and one was left prepaid       either       see first_message_use_prepaid()
  *   any other case                                 WITH_SLOT    PAID: the library has counted it
  *
+ * The second row is for a flow that must wait for its slot; plan_wait_for_slot() has an exception.
+ * If a slot is free at once, the message is reserved whatever the plan says.
+ *
  * A waiting flow that is admitted without a slot of the gate drops its plan. One that has lost its
  * slot while under way makes no plan: it asks for a slot alone, and keeps its payment.
  *

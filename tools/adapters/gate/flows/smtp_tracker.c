@@ -5,7 +5,7 @@
  * owes: one for the greeting, one for each command, and one for the end of each message's text.
  *
  * The program's next line is of one of three kinds (enum line_kind), until the tracker is lost.
- * Then it follows only the replies, and in TLS not even those. Both are final.
+ * Then it follows only the replies, and in TLS not even those. It never recovers.
  *
  *   FROM      EVENT                                     TO             FUNCTION
  *   doubtful  the first reply                           any other      end_joining()
@@ -19,6 +19,7 @@
  *   any       a 220 after STARTTLS                      lost, in TLS   follow_loss_at_reply()
  *   any       a TLS handshake before any reply          lost, in TLS   begin_implicit_tls()
  *
+ * With `only_counts`, a reply that was not owed does not make it lost.
  * Only a tracker that has begun in mid-session has doubtful lines. That is called "joining". */
 #include "tools/adapters/gate/flows/smtp_tracker.h"
 

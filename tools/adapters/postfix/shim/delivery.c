@@ -76,8 +76,8 @@ static struct queue_manager queue_manager;
 static char unanswered_turn[PACKET_BYTES]; /* the request "turn", until it is answered; else "" */
 static char deferral_reason[2 * REASON_BYTES];
 
-/* Only the close() of a queue file resets `delivery`. Without one, nothing shows where a delivery
- * ends, so no flag may be set that would affect the next one. */
+/* `delivery` is reset only when a queue file is opened or closed. Without one, nothing shows where
+ * a delivery ends, so no flag may be set that would affect the next one. */
 static bool has_queue_file(void) {
     return delivery.fd >= 0;
 }

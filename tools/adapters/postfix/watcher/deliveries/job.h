@@ -26,7 +26,7 @@
  *   ENDED         -       -       -      -       -
  *
  * Only job_enter_state() changes the state, and it releases all that the new one may not hold.
- * invariants.c checks the table. No state resets any other field.
+ * invariants.c checks the table. Of the other fields, only `turn_at` changes with the state.
  *
  * Apart from its state, a job can be on a *detour*: it was turned away from one address, so that
  * Postfix tries the next. Postfix does not come back, so if the job ends there, the watcher may

@@ -20,6 +20,7 @@
  *   fits_at       a limit's refusal with no retry ahead  by lanes_end_turn(), or in an empty line
  *   passing_size  the same; the search lowers it         by lanes_end_turn()
  *
+ * Only a refusal by what the line itself waits for counts here.
  * lanes_end_turn() is called whenever a visit retries that message, or moves it to another line. */
 #include "base/macros.h"
 #include "tools/adapters/lib/service/booking.h"
