@@ -37,8 +37,7 @@ class Override(Case):
         self.done("set", *NAMES, "0", "--for", "1h")
         terminal = Terminal([SLOTSHARE, "override", "clear", *NAMES], self.environment)
         self.addCleanup(terminal.close)
-        terminal.until("the answer", lambda t: b"\n" in t.raw)
-        self.assertEqual(terminal.raw, b"cleared\r\n")
+        self.assertEqual((terminal.end(), terminal.screen.text().strip()), (0, "cleared"))
 
     def test_lower_higher_and_cleared(self):
         self.make_segment()
