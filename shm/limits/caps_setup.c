@@ -134,7 +134,7 @@ static bool change_keeps_rate_shares(const struct division *now, const struct di
 
 /* ---- what monitoring shows ------------------------------------------------------------------- */
 
-/* These functions write the fields of a setup that only describe its limit. The active rule gives
+/* These functions write the fields of a setup that describe its limit. The active rule gives
  * the first values, and the other sources replace them in this order:
  *
  *   source                  until           hours        reply    limit
@@ -189,7 +189,8 @@ static void show_lower_pending_limit(struct counter_setup *setup,
     setup->ceiling_limit = CAPS_NO_LIMIT;
 }
 
-/* The cap is made of now.base_share and now.reserve, which stay those of the active rule. */
+/* The cap is made of now.base_share and now.reserve, which stay those of the active rule. But
+ * now.limit is not only shown: the bridge reads it, too (shares.c and rates.c in shm/control). */
 static void show_higher_pending_limit(struct counter_setup *setup, int32_t limit) {
     setup->now.limit = limit;
 }

@@ -256,7 +256,7 @@ static unsigned messages_prepaid_by_turn(enum pace_use use, unsigned prepaid) {
     return use == PACE_CONNECTION && prepaid < STREAM_PREPAID_MAX ? 1 : 0;
 }
 
-/* Count a message that is no probe for the other hosts, and clear pace_row.paused if that is due.
+/* Count a message for the other hosts, and clear pace_row.paused if that is due. Not for a probe.
  * @param was_paused  the stream was paused or probing before this message */
 static void count_ordinary_message(struct pace_row *row, const struct pace *pace, bool was_paused) {
     increment_word(&row->messages);

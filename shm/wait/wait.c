@@ -125,7 +125,8 @@ bool wait_sleep(struct counter *counter, uint32_t *value, const struct wait_pass
         if (!woken) {
             return false;
         }
-        /* A wake-up for one chosen waiter also reaches others with the same futex bit. */
+        /* A wake-up for one chosen waiter also reaches others with the same futex bit, and these
+         * must ignore it. */
         if (fairness_wakeup_is_targeted(counter, step_number(after))) {
             return false;
         }

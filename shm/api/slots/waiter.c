@@ -20,7 +20,7 @@
  *
  *   slept   woken   futex_value is
  *   false   any     from the latest registration; `woken` may be left from another counter
- *   true    false   the same
+ *   true    false   from the latest registration
  *   true    true    from the wake-up, so that wait_end_and_wake_next() notices any later release
  *
  * waiter_wait() is the loop of a thread. A queue (queue.c) calls the same steps from its own loop.

@@ -12,7 +12,7 @@
  *     slots and sockets, the gate, reports, the segment, drains   always
  *     the host's mail servers and files                           on request, without a status file
  *     all of problems_detect_in_segment()                         unless status_file_is_enough()
- *     the bridge, the session and silent members                  unless the bridge waits to start
+ *     in a cluster: the bridge, the session and silent members    unless the bridge waits to start
  *
  * Some checks also look beyond the snapshot, at the host's processes and files, or for systemd.
  *

@@ -8,7 +8,8 @@
  * Each bridge checks its own node, gossips the result to the other members, and publishes the list
  * for the whole cluster (status_file.h). Without a bridge, the reader checks the segment itself.
  *
- * list.c maintains the list, and detect.c derives problems from a snapshot. Thread-safe.
+ * list.c maintains the list, and detect.c and limit_problems.c derive problems from a snapshot.
+ * Thread-safe.
  */
 #include <jansson.h>
 #include <stddef.h>
@@ -145,7 +146,7 @@ static inline bool problem_is_of_receiver(const struct problem *problem) {
 /** Return which mail a problem of this kind concerns. Neither argument can be NULL. */
 enum problem_mail problem_mail_of_kind(const char *kind, const char *about);
 
-/* ---- detect.c ---- */
+/* ---- detect.c, limit_problems.c and section_override.c ---- */
 
 /** Get the list of problems from the bridge's status file, or else derive it from the snapshot. Its
  * commands name the segment as its reader has, also those of entries that are added later.
