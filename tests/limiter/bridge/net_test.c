@@ -464,7 +464,7 @@ static void many_names(void **state) {
 static void strangers(void **state) {
     struct cluster *cluster = *state;
     static const uint8_t subscriber[8] = {0, 'S', 'P', 0, 0, 33, 0, 0};
-    enum { COUNT = 300 }; /* more than MEMBER_CONNECTIONS for each possible member */
+    enum { COUNT = 300 }; /* more than PLAIN_CONNECTIONS_MAX */
     int fd[COUNT];
     cluster_open(cluster, 0);
     cluster_open(cluster, 1);

@@ -47,6 +47,6 @@ int server_run(int listening_fd, pid_t master, int starter);
 
 /* ---- the starter (starter.c) ---- */
 
-/** As root: keep a watcher running. inherited: the lock of postfix_starter.h
+/** As root: keep a watcher running. inherited: the lock of lib/starter.h
  * @return the exit status, in each of its processes */
 int starter_run(char *program, int inherited);
