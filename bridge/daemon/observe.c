@@ -10,14 +10,13 @@
 #include <string.h>
 #include <time.h>
 
+#include "base/time_units.h"
 #include "bridge/daemon/base/members.h"
 #include "bridge/daemon/shutdown.h"
 #include "shm/monitor/bridge_reply.h"
 
 enum {
-    DETECTOR_FAILURES = 10, /* log when the bypass detector has failed so often in a row */
-    DAY_S = 86400,
-    DAY_MS = DAY_S * 1000,
+    DETECTOR_FAILURES = 10,   /* log when the bypass detector has failed so often in a row */
     WITHOUT_SLOT_MS = 600000, /* interval of log lines about connections without a slot */
 };
 

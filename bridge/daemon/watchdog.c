@@ -19,7 +19,7 @@
 #include <stdlib.h>
 #include <unistd.h>
 
-enum { MS_PER_SECOND = 1000, US_PER_MS = 1000, NS_PER_MILLISECOND = 1000000 };
+#include "base/time_units.h"
 
 /* ---- the service manager ---- */
 
@@ -61,9 +61,9 @@ static void *run_keepalive_thread(void *arg) {
     const uint64_t interval_ms = watchdog_keepalive_interval_ms();
 
     /* If systemd does not watch this process, only wait for a signal. */
-    const struct timespec interval = {
-        .tv_sec = interval_ms > 0 ? (time_t)(interval_ms / MS_PER_SECOND) : INT32_MAX,
-        .tv_nsec = (long)(interval_ms % MS_PER_SECOND) * NS_PER_MILLISECOND};
+    const struct timespec interval = {.tv_sec = interval_ms > 0 ? (time_t)(interval_ms / MS_PER_S)
+                                                                : INT32_MAX,
+                                      .tv_nsec = (long)(interval_ms % MS_PER_S) * NS_PER_MS};
     int signal;
 
     while ((signal = sigtimedwait(&signals, NULL, &interval)) < 0) {
@@ -98,7 +98,7 @@ static void log_before_abort(const struct watchdog *dog, bool to_syslog) {
 
     log_event(
         &log, LOG_LEVEL_ERROR, "main_loop_hangs", "step", step != NULL ? step : "start", "seconds",
-        log_format_uint((uint64_t)dog->ticks_max * dog->tick_ms / MS_PER_SECOND).text, "note",
+        log_format_uint((uint64_t)dog->ticks_max * dog->tick_ms / MS_PER_S).text, "note",
         "the main loop has not made a turn in this time: ending by SIGABRT, to be restarted", NULL);
 }
 

@@ -24,13 +24,13 @@
 #include <time.h>
 
 #include "base/macros.h"
+#include "base/time_units.h"
 #include "bridge/net/net.h"
 
 enum {
     STACK_BYTES = 256 * 1024, /* of each thread that dials */
     NO_HANDLE = 0,            /* no nng_dialer has this id */
     LINK_CLOSED = -1,         /* in place of link.event_fd */
-    SECOND_MS = 1000,
     MILLISECOND_NS = 1000000,
 };
 
@@ -287,8 +287,8 @@ static bool dialer_owns_open_connection(const struct dialer *dialer) {
  * times are negative (see set_socket_options()). In that case, wait for that connection too. */
 static void finish_attempt(const struct dialer *dialer, nng_duration pause_ms) {
     struct link *link = dialer->link;
-    const struct timespec pause = {.tv_sec = pause_ms / SECOND_MS,
-                                   .tv_nsec = pause_ms % SECOND_MS * (long)MILLISECOND_NS};
+    const struct timespec pause = {.tv_sec = pause_ms / MS_PER_S,
+                                   .tv_nsec = pause_ms % MS_PER_S * (long)MILLISECOND_NS};
 
     (void)pthread_mutex_lock(&link->lock);
     do {

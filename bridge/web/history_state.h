@@ -9,10 +9,10 @@
 #include <stddef.h>
 #include <stdint.h>
 
+#include "base/time_units.h"
 #include "bridge/web/history.h"
 
 enum {
-    HOUR_S = 3600,
     RECENT_SAMPLES = 60,    /* the samples that each series keeps for the small charts */
     SEEN_ENTRIES = 1 << 20, /* of history.seen */
 };

@@ -16,16 +16,13 @@
 #include <time.h>
 
 #include "base/macros.h"
+#include "base/time_units.h"
 #include "conf/base/name.h"
 
 #define DIGITS "0123456789"
 
 enum {
     DIGITS_MAX = 18, /* so many always fit into an int64_t */
-    MINUTE_S = 60,
-    HOUR_S = 60 * MINUTE_S,
-    DAY_S = 24 * HOUR_S,
-    WEEK_S = 7 * DAY_S,
     MONTH_S = 31 * DAY_S,
     BACK_OFF_PERCENT_MAX = 99,
     BACK_OFF_SECONDS_MIN = 10,

@@ -7,11 +7,10 @@
  * that of this host's clock. So all members compute the same limits, even if their clocks differ.
  */
 #include "base/macros.h"
+#include "base/time_units.h"
 #include "conf/overrides/apply_steps.h"
 #include "conf/time/hours.h"
 #include "conf/time/wall_clock.h"
-
-enum { MINUTE_S = 60 };
 
 void conf_changes_set_time(struct conf_changes *changes, int64_t seconds) {
     changes->day = (uint32_t)(seconds / WALL_DAY_S);

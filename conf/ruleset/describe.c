@@ -12,12 +12,13 @@
 #include <time.h>
 
 #include "base/macros.h"
+#include "base/time_units.h"
 #include "conf/conf.h"
 
 /* The most bytes that are shown of a member's name, a path and a time. */
 enum { MEMBER_SHOWN = 60, PATH_SHOWN = 200, TIME_TEXT = 32 };
 enum { UNCONFIRMED_WORDS = 40 }; /* bytes for the fixed text of describe_unconfirmed() */
-enum { MINUTE_S = 60, HOUR_MIN = 60, DAY_MIN = 24 * HOUR_MIN, WEEK_MIN = 7 * DAY_MIN };
+enum { HOUR_MIN = 60, DAY_MIN = 24 * HOUR_MIN, WEEK_MIN = 7 * DAY_MIN };
 
 static const char *format_utc_time(int64_t seconds, char out[TIME_TEXT]) {
     const time_t when = (time_t)seconds;

@@ -20,10 +20,9 @@
 #include <unistd.h>
 
 #include "base/macros.h"
+#include "base/time_units.h"
 
 enum {
-    NS_PER_MS = 1000000,
-    NS_PER_S = 1000000000,
     TICK_SECONDS_SHIFT = 30, /* clock_tick() is {seconds:34, nanoseconds:30} */
 };
 

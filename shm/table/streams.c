@@ -11,12 +11,13 @@
  */
 #include "shm/table/streams.h"
 
+#include "base/time_units.h"
+
 enum {
     ROW_FORMAT = 1,
-    TAG_BITS = 29,  /* of the hash of a stream's names, in its key */
-    TAG_SHIFT = 32, /* where these bits begin in the hash */
-    TIME_BITS = 36, /* of the time when a pause ends */
-    MINUTE_MS = 60000,
+    TAG_BITS = 29,          /* of the hash of a stream's names, in its key */
+    TAG_SHIFT = 32,         /* where these bits begin in the hash */
+    TIME_BITS = 36,         /* of the time when a pause ends */
     MINUTE_MASK = 0xffffff, /* key.until has 24 bits */
     KEEP_MINUTES = 11,      /* at least ten, because the present minute has begun already */
 };

@@ -20,13 +20,14 @@
 
 #include <slotshare/slotshare.h>
 
+#include "base/time_units.h"
+
 enum {
     OPTIONS_MAX = 24,       /* further rows of a table are not parsed */
     LONG_OPTION_BASE = 256, /* getopt_long() returns this plus the row's index for a long option */
     HELP_COLUMN = 26,       /* where --help begins the description of an option */
     HELP_GAP = 2,           /* the fewest spaces between an option and its description */
     EXAMPLE_INDENT = 2,
-    MS_PER_S = 1000,
     FOREVER_MS = -1, /* what is stored for "forever" */
 };
 

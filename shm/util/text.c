@@ -26,8 +26,7 @@
 #include <wctype.h>
 
 #include "base/macros.h"
-
-enum { MINUTE_S = 60, HOUR_S = 3600, DAY_S = 86400 };
+#include "base/time_units.h"
 
 int text_format_error(char *out, size_t size, const char *format, ...) {
     va_list arguments;

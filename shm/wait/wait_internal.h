@@ -3,6 +3,7 @@
 /** What wait.c and retry.c share: the layout of the futex word, and a fine clock. */
 #include <time.h>
 
+#include "base/time_units.h"
 #include "shm/wait/wait.h"
 
 /* counter.wait: {step:19, round:8, flags:5}. Each wake-up adds a step. */
@@ -19,7 +20,6 @@ enum {
 enum {
     QUARTERS_PER_MS = 4,
     QUARTERS_PER_S = 1000 * QUARTERS_PER_MS,
-    NS_PER_MS = 1000000,
 };
 
 /* Return CLOCK_MONOTONIC in quarters of a millisecond. */

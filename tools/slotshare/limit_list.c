@@ -15,11 +15,12 @@
  */
 #include <sysexits.h>
 
+#include "base/time_units.h"
 #include "conf/time/hours.h"
 #include "tools/slotshare/commands.h"
 #include "tools/slotshare/config_file.h"
 
-enum { MINUTE_S = 60, WEEK_MINUTES = 7 * 24 * 60 };
+enum { WEEK_MINUTES = 7 * 24 * 60 };
 
 /* Return the longest time for which its hours close a limit within the next two weeks. That is 0
  * for a limit without hours. */

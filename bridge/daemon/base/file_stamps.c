@@ -17,9 +17,8 @@
 #include <stdlib.h>
 #include <sys/stat.h>
 
+#include "base/time_units.h"
 #include "conf/base/array.h"
-
-enum { NS_PER_S = 1000000000 };
 
 struct file_stamp {
     uint64_t inode, size;

@@ -13,6 +13,7 @@
 #include "bridge/daemon/overrides/timed_changes.h"
 
 #include "base/macros.h"
+#include "base/time_units.h"
 #include "bridge/daemon/audit/write.h"
 #include "bridge/daemon/base/members.h"
 #include "bridge/daemon/config/propose.h"
@@ -23,7 +24,6 @@
 enum {
     HOURS_CHECK_MS = 1000, /* between checks of whether hours open or close */
     WAIT_SESSIONS = 5,     /* a quarantine lasts at least so many session times */
-    MINUTE_S = 60,
     HOUR_MINUTES = 60,
 };
 

@@ -16,12 +16,12 @@
 #include <time.h>
 
 #include "base/macros.h"
+#include "base/time_units.h"
 #include "bridge/daemon/status/health_quota.h"
 #include "conf/cluster/windows.h"
 
 enum {
-    SETTLE_MS = 60000, /* a part that is set aside for less is not worth a warning */
-    MINUTE_S = 60,
+    SETTLE_MS = 60000,       /* a part that is set aside for less is not worth a warning */
     EXAMPLE_WORDS_SIZE = 64, /* for the words and numbers around the name of a counter */
 };
 

@@ -7,9 +7,8 @@
 #include "bridge/daemon/status/health_tables.h"
 
 #include "base/macros.h"
+#include "base/time_units.h"
 #include "bridge/daemon/audit/write.h"
-
-enum { WEEK_S = 7 * 86400, HOUR_MS = 3600000 };
 
 static const struct problem_table contended_table = {
     .name = "contended counters",

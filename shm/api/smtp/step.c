@@ -18,6 +18,7 @@
 #include <sys/timerfd.h>
 
 #include "base/macros.h"
+#include "base/time_units.h"
 
 enum {
     DEFAULT_RETRY_MS = 1000, /* the advice when to retry, if nothing better is known */
@@ -28,8 +29,6 @@ enum {
 
 /* Special times for set_timer(). */
 enum { TIMER_OFF = 0, TIMER_AT_ONCE = 1 };
-
-enum { NS_PER_MS = 1000000, NS_PER_S = 1000000000 };
 
 /* ---- the descriptor ---- */
 

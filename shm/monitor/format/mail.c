@@ -17,6 +17,7 @@
 #include <time.h>
 
 #include "base/macros.h"
+#include "base/time_units.h"
 #include "conf/base/sender.h"
 #include "shm/monitor/mail/table.h"
 #include "shm/util/json_fields.h"
@@ -34,8 +35,6 @@ enum {
     UNWRAPPED_COLUMNS = INT16_MAX, /* a width at which no sentence is wrapped */
     SENTENCE_BYTES = 1024,
 };
-
-enum { MINUTE_S = 60, HOUR_S = 3600, DAY_S = 86400 };
 
 /* An array of widths has that of the names first, and then one for each column. */
 enum { NAME_WIDTH, FIRST_CELL_WIDTH, WIDTHS = FIRST_CELL_WIDTH + COLUMNS };

@@ -15,12 +15,11 @@
 #include <time.h>
 
 #include "base/macros.h"
+#include "base/time_units.h"
 #include "conf/time/hours.h"
 #include "conf/time/wall_clock.h"
 #include "include/private/clock_jump.h"
 #include "shm/util/text.h"
-
-enum { MINUTE_S = 60 };
 
 static uint32_t day_of(int64_t seconds) {
     return (uint32_t)(seconds / WALL_DAY_S);

@@ -25,6 +25,7 @@
 #include <string.h>
 #include <time.h>
 
+#include "base/time_units.h"
 #include "conf/ruleset/describe.h"
 #include "shm/monitor/bridge_reply.h"
 #include "shm/monitor/bypass/detect_bypass.h"
@@ -36,8 +37,7 @@
 #include "shm/util/text.h"
 
 enum {
-    FULL_PERCENT = 90, /* a table counts as nearly full from here on */
-    DAY_S = 86400,
+    FULL_PERCENT = 90,          /* a table counts as nearly full from here on */
     PROCESSES_TEXT_BYTES = 400, /* for a list of processes within the `cost` of a problem */
 };
 

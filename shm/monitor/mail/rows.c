@@ -39,12 +39,12 @@
 #include <string.h>
 
 #include "base/macros.h"
+#include "base/time_units.h"
 #include "conf/base/array.h"
 #include "conf/base/sender.h"
 #include "shm/monitor/mail/bound_usage.h"
 
 enum {
-    MINUTE_MS = 60000,
     /* A report has so many minor rows, for the estimate of mail that shares their rate limits. */
     MINOR_MAX = 5
 };

@@ -14,9 +14,8 @@
 #include <string.h>
 #include <time.h>
 
+#include "base/time_units.h"
 #include "shm/system/clock.h"
-
-enum { SECOND_MS = 1000, MINUTE_MS = 60000 };
 
 static struct sent_meter all_mail; /* on CLOCK_MONOTONIC */
 
@@ -43,7 +42,7 @@ static void ring_sum(const uint32_t ring[][MAIL_OUTCOMES], int64_t size, int64_t
 static void count_in_rings(struct sent_meter *meter, enum mail_outcome outcome, int64_t now_ms) {
     const int64_t last_ms = meter->recorded_at;
 
-    ring_count(meter->seconds, METER_S, last_ms / SECOND_MS, now_ms / SECOND_MS, outcome);
+    ring_count(meter->seconds, METER_S, last_ms / MS_PER_S, now_ms / MS_PER_S, outcome);
     ring_count(meter->minutes, MAIL_RECENT_MINUTES, last_ms / MINUTE_MS, now_ms / MINUTE_MS,
                outcome);
     meter->recorded_at = now_ms;
@@ -51,7 +50,7 @@ static void count_in_rings(struct sent_meter *meter, enum mail_outcome outcome, 
         return;
     }
 
-    if (meter->sent_at == 0 || now_ms / SECOND_MS - meter->sent_at / SECOND_MS >= METER_S) {
+    if (meter->sent_at == 0 || now_ms / MS_PER_S - meter->sent_at / MS_PER_S >= METER_S) {
         meter->sending_since = now_ms;
     }
     meter->sent_at = now_ms;
@@ -99,7 +98,7 @@ struct mail_outcomes sent_meter_read(const struct sent_meter *meter, int64_t now
     const int64_t last_ms = meter->recorded_at;
     struct mail_outcomes out = meter->lasting;
 
-    ring_sum(meter->seconds, METER_S, last_ms / SECOND_MS, now_ms / SECOND_MS, out.minute);
+    ring_sum(meter->seconds, METER_S, last_ms / MS_PER_S, now_ms / MS_PER_S, out.minute);
     ring_sum(meter->minutes, MAIL_RECENT_MINUTES, last_ms / MINUTE_MS, now_ms / MINUTE_MS,
              out.recent);
     return out;

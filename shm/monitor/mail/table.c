@@ -19,6 +19,7 @@
 #include <string.h>
 
 #include "base/macros.h"
+#include "base/time_units.h"
 #include "conf/base/name.h"
 #include "conf/base/sender.h"
 #include "shm/util/json_fields.h"
@@ -26,7 +27,6 @@
 
 enum {
     ROWS_MAX = 512, /* different names; further ones are left out */
-    MINUTE_S = 60,
 };
 
 /* The sum of the hosts' rows of one name. */

@@ -15,12 +15,12 @@
 #include <sysexits.h>
 #include <unistd.h>
 
+#include "base/time_units.h"
 #include "conf/base/array.h"
 #include "shm/util/cmdline.h"
 #include "shm/util/text.h"
 
 enum {
-    HOUR_MS = 3600000,
     SYN_WAIT_MAX_MS = 120000 /* Linux gives up connect() after 127 s */
 };
 

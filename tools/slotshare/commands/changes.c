@@ -8,10 +8,11 @@
 #include <sysexits.h>
 #include <time.h>
 
+#include "base/time_units.h"
 #include "tools/slotshare/bridge_client.h"
 #include "tools/slotshare/commands.h"
 
-enum { HOUR_S = 3600, HOURS_MAX = 100000 };
+enum { HOURS_MAX = 100000 };
 
 struct settings {
     struct bridge_client client;

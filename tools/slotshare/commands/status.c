@@ -20,6 +20,7 @@
 #include <unistd.h>
 
 #include "base/macros.h"
+#include "base/time_units.h"
 #include "shm/monitor/bypass/detect_bypass.h"
 #include "shm/monitor/format/mail.h"
 #include "shm/monitor/format/tables.h"
@@ -52,7 +53,6 @@ enum {
     DIGEST_DIGITS = 8,   /* digits of a digest that are enough for comparisons */
     EXIT_UNKNOWN = 3,    /* the exit status UNKNOWN of monitoring plugins */
     NAME_WIDTH_MIN = 20, /* of the column of members */
-    DAY_S = 86400,
 };
 
 static void print_uncommitted_config(const json_t *status) {

@@ -24,6 +24,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "base/time_units.h"
 #include "conf/base/sender.h"
 #include "tools/adapters/exim/service/attempt.h"
 #include "tools/adapters/exim/service/delivery.h"
@@ -36,7 +37,7 @@
 #include "tools/adapters/lib/sender_word.h"
 #include "tools/adapters/socket/base/backlog.h"
 
-enum { SECOND_MS = 1000, WAITERS_MAX = 1000000 };
+enum { WAITERS_MAX = 1000000 };
 
 /* The columns: the word, its kind, its field, the least and the greatest value or length, and the
  * factor with which a number is stored. */
@@ -44,7 +45,7 @@ enum { SECOND_MS = 1000, WAITERS_MAX = 1000000 };
 static const struct key_value_row rows[] = {
     {"event=", KEY_VALUE_TEXT, AT(event), 1, LINE_BYTES, 0},
     {"message=", KEY_VALUE_TEXT, AT(request.message), 0, MESSAGE_BYTES - 1, 0},
-    {"queued=", KEY_VALUE_NUMBER, AT(request.queued_ms), INT32_MIN, INT32_MAX, SECOND_MS},
+    {"queued=", KEY_VALUE_NUMBER, AT(request.queued_ms), INT32_MIN, INT32_MAX, MS_PER_S},
     {"recipients=", KEY_VALUE_NUMBER, AT(request.recipients), 0, INT32_MAX, 1},
     {"binding=", KEY_VALUE_TEXT, AT(request.to.binding), 0, LINE_BYTES, 0},
     {"sender=", KEY_VALUE_TEXT, AT(request.sender), 0, LINE_BYTES, 0},
@@ -66,8 +67,8 @@ static const struct key_value_row rows[] = {
     {"starts", KEY_VALUE_FLAG, AT(can_start), 0, 0, 1},
     {"else_hold", KEY_VALUE_FLAG, AT(else_hold), 0, 0, 1},
     /* SLOTSHARE_SETTINGS */
-    {"wait=", KEY_VALUE_NUMBER, AT(request.wait_ms), 0, WAIT_MAX_S, SECOND_MS},
-    {"burst=", KEY_VALUE_NUMBER, AT(burst_ms), 0, WAIT_MAX_S, SECOND_MS},
+    {"wait=", KEY_VALUE_NUMBER, AT(request.wait_ms), 0, WAIT_MAX_S, MS_PER_S},
+    {"burst=", KEY_VALUE_NUMBER, AT(burst_ms), 0, WAIT_MAX_S, MS_PER_S},
     {"waiters=", KEY_VALUE_NUMBER, AT(request.waiters), 0, WAITERS_MAX, 1},
     {"missing=", KEY_VALUE_TEXT, AT(missing), 1, LINE_BYTES, 0},
     {"source=", KEY_VALUE_TEXT, AT(source), 0, SOURCE_ADDRESS_SIZE - 1, 0},

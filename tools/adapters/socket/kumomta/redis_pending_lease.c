@@ -21,6 +21,7 @@
 #include <xxhash.h>
 
 #include "base/macros.h"
+#include "base/time_units.h"
 #include "tools/adapters/socket/kumomta/redis_ready_queue.h"
 #include "tools/adapters/socket/kumomta/redis_reply.h"
 #include "tools/adapters/socket/kumomta/redis_skip_note.h"
@@ -94,7 +95,6 @@ enum {
     IMPATIENT_MS = 200, /* least value to which that is lowered if KumoMTA gives up earlier */
     TRY_MS = 50,        /* slots can come from other processes and nodes, too */
     REFUSED_MAX = 64,   /* refused requests that are tried in each round; all ask again anyway */
-    HOUR_MS = 60 * 60000
 };
 
 /* A request for a slot. */

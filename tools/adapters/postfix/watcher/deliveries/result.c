@@ -11,14 +11,13 @@
 #include <string.h>
 #include <time.h>
 
+#include "base/time_units.h"
 #include "shm/monitor/mail/receiver_health.h"
 #include "tools/adapters/lib/service/events.h"
 #include "tools/adapters/postfix/watcher/base/segment.h"
 #include "tools/adapters/postfix/watcher/base/settings.h"
 #include "tools/adapters/postfix/watcher/deliveries/job.h"
 #include "tools/adapters/postfix/watcher/queue/census.h"
-
-enum { MS_PER_S = 1000 };
 
 static void note_health(const struct job *job, enum mail_outcome outcome) {
     const struct route *route = &job->result.route;

@@ -20,6 +20,7 @@
 #include <jansson.h>
 
 #include "base/macros.h"
+#include "base/time_units.h"
 #include "shm/monitor/mail/rows.h"
 #include "shm/util/json_fields.h"
 #include "tools/adapters/lib/service/events.h"
@@ -30,8 +31,7 @@
 
 enum {
     CLASSES_MAX = 20000,
-    NAMES_MAX = 50000, /* entries in each of `learned`, `listed_routes` and `retries` */
-    MS_PER_S = 1000,
+    NAMES_MAX = 50000,           /* entries in each of `learned`, `listed_routes` and `retries` */
     FORGET_MS = 3600 * MS_PER_S, /* how long a class without mail is kept */
     DOMAINS_MAX = 16,            /* further recipient domains of one message are not counted */
 };

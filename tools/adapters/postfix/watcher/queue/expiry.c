@@ -21,6 +21,7 @@
 #include <sys/stat.h>
 #include <time.h>
 
+#include "base/time_units.h"
 #include "shm/util/text.h"
 #include "tools/adapters/postfix/watcher/base/problems.h"
 #include "tools/adapters/postfix/watcher/base/settings.h"
@@ -30,8 +31,6 @@
 /* Postfix checks the lifetime only when it has tried the other recipients, too. So an attempt that
  * begins up to this long before the end counts as the last one. */
 enum { MARGIN_S = 60 };
-
-enum { MINUTE_MS = 60000 };
 
 /* A listed message that is near the shorter lifetime. */
 struct old_message {
@@ -59,7 +58,7 @@ struct command {
 
 /* Return the command that gives a message of this age another whole lifetime. */
 static struct command command_to_extend_lifetimes(int64_t age_s) {
-    enum { DAY_S = 86400, DAYS_MAX = 100 }; /* with more, the queue manager does not start */
+    enum { DAYS_MAX = 100 }; /* with more, the queue manager does not start */
     const int64_t wanted_days = (age_s + lifetimes_of_mail_s()) / DAY_S + 1;
     const int days = wanted_days < DAYS_MAX ? (int)wanted_days : DAYS_MAX;
 

@@ -23,6 +23,7 @@
 #include <slotshare/stat.h>
 
 #include "base/macros.h"
+#include "base/time_units.h"
 #include "tools/adapters/lib/service/events.h"
 #include "tools/adapters/postfix/watcher/base/child.h"
 #include "tools/adapters/postfix/watcher/base/problems.h"
@@ -150,7 +151,6 @@ static void on_end(bool succeeded) {
  * these directories, but it can see their times. */
 static uint64_t read_queue_stamp(void) {
     static const char *const queues[] = {"maildrop", "incoming", "active", "deferred", "hold"};
-    enum { NS_PER_S = 1000000000 };
     uint64_t stamp = 0;
 
     for (size_t i = 0; i < ARRAY_SIZE(queues); i++) {

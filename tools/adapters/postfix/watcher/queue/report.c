@@ -9,6 +9,7 @@
 #include <time.h>
 
 #include "base/macros.h"
+#include "base/time_units.h"
 #include "shm/monitor/mail/receiver_health.h"
 #include "shm/monitor/mail/rows.h"
 #include "shm/system/clock.h"
@@ -27,8 +28,6 @@ enum {
     MAX_PAUSE_MS = 20000,
     PAUSE_PER_WORK = 100,
 
-    MS_PER_S = 1000,
-    MINUTE_MS = 60000,
     AGENTS_MS = 10000, /* the pause between two searches for local delivery agents */
 };
 
