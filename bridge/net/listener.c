@@ -93,15 +93,16 @@ static bool listen_error_is_temporary(int code) {
     return code == EADDRNOTAVAIL || code == EADDRINUSE;
 }
 
-#define UNKNOWN_HOST_ADVICE                                                                        \
-    "the host is unknown, or not an address of this machine; check the URL, or "                   \
-    "set listen = URL in [node]. If this host has moved, or is a clone, which "                    \
-    "can EXCEED limits, run 'slotshare join' here with a new token"
+static const char *unknown_host_advice(void) {
+    return "the host is unknown, or not an address of this machine; check the URL, or "
+           "set listen = URL in [node]. If this host has moved, or is a clone, which "
+           "can EXCEED limits, run 'slotshare join' here with a new token";
+}
 
 /* Return the advice for an errno of listen_on_address(). */
 static const char *explain_listen_error(int code) {
     if (code == EADDRNOTAVAIL) {
-        return UNKNOWN_HOST_ADVICE;
+        return unknown_host_advice();
     }
     if (code == EADDRINUSE) {
         return "the port is in use by another bridge or another program ('ss -ltnp' shows "
@@ -124,7 +125,7 @@ static int listen_on_url(struct net *net, const char *url, char *error, size_t e
 
     address_split_host_and_port(url, host, sizeof host, &port);
     if (getaddrinfo(host, port, &hints, &address) != 0) {
-        (void)snprintf(error, error_size, "cannot listen on %s: %s", url, UNKNOWN_HOST_ADVICE);
+        (void)snprintf(error, error_size, "cannot listen on %s: %s", url, unknown_host_advice());
         return NET_LATER;
     }
 

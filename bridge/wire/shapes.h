@@ -29,6 +29,7 @@ struct shape {
 };
 
 /* True if the two expressions are fields that one of the kinds can copy. */
+/* NOLINTBEGIN(bugprone-sizeof-expression): some of the fields are pointers */
 /* clang-format off */
 #define CAN_BE_COPIED(ours, generated)                                                             \
     _Generic(&(ours),                                                                              \
@@ -45,6 +46,7 @@ struct shape {
         char bytes[sizeof(ours)];                                                                  \
     })
 /* clang-format on */
+/* NOLINTEND(bugprone-sizeof-expression) */
 
 /* PAIR describes a field whose names differ in the two structures, and FIELD one with the same
  * name. */

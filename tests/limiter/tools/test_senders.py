@@ -157,7 +157,7 @@ class Commands(SendersCase):
     def test_a_stop_says_if_a_boot_ends_it(self):
         self.begin(EACH + ACME)
         for sender, is_lost in ("bob", False), ("*@acme.example", True):
-            self.assertEqual("a boot" in self.override("set", "0", "--sender", sender, "--for", "1d")[1], is_lost)
+            self.assertEqual("a reboot" in self.override("set", "0", "--sender", sender, "--for", "1d")[1], is_lost)
 
     def test_a_domain_of_senders_is_stopped(self):
         self.begin(EACH + DOMAINS)
