@@ -14,6 +14,8 @@
 
 enum { STORE_SAMPLES = 60 /* the history is stored after so many samples */ };
 
+enum { CLUSTER_USE_UNKNOWN = -1 };
+
 void history_lock_and_begin_sample(struct history *history, const struct problem_list *cluster) {
     (void)pthread_mutex_lock(&history->lock);
     history_begin_sample(history, (uint64_t)time(NULL));
@@ -45,13 +47,19 @@ void history_sample_counter(struct history *history, const struct slotshare_coun
     history_add(history, stat);
 }
 
-/* Add a wait for a limit that has no counter in this segment. It is sampled as a counter that is
- * full, with the index 0 and totals of 0. That sets the baseline to 0, from which the counter will
- * count if it appears here later. Without a series, it also overwrites history->seen[0]. */
+/* Add a wait for a limit that has no counter in this segment. history_add() finds the history of a
+ * limit, its *series*, by name, so a stand-in for the counter serves:
+ *
+ * - Because mail waits, the limit counts as full since the last sample.
+ * - Its totals of 0 add no connections. They become the baseline of the series, from which the
+ *   counter will count if it appears here later.
+ * - Its index, 0, matters to other counters only while this limit has no series. Then the stand-in
+ *   replaces the totals that history->seen[] remembers for the real counter with that index. If
+ *   that counter has no series either, its next sample takes all of its totals as new. */
 static void add_remote_wait(struct history *history, const struct cluster_wait *wait,
                             const struct slotshare_explanation *found) {
     struct slotshare_counter_stat stat = {.limit = found->counter[0].limit,
-                                          .cluster_in_use = -1, /* unknown */
+                                          .cluster_in_use = CLUSTER_USE_UNKNOWN,
                                           .waiting = 1,
                                           .longest_wait_ms = wait->longest_ms};
 
