@@ -242,7 +242,7 @@ struct division {
 
 /** The times at which the ages of core_quarantine_age were 0. They can be before the boot. */
 struct quarantine {
-    int64_t changed, uncounted;
+    int64_t changed_at, uncounted_at;
     uint32_t bound;
 };
 

@@ -11,6 +11,12 @@
  * below what the cluster can hold. From the counting of a join until its admission,
  * account->join_record is the join's record of that counter, or NULL. Later it is stale.
  *
+ * A member's entry in an account has three numbers:
+ *
+ *     outstanding  the most slots that it can hold, whatever happens
+ *     held         the most that it can hold while it keeps its proposal and its session
+ *     share        its newest grant; an admission never grants more than `outstanding`
+ *
  * A join changes the member's state by the first line that applies:
  *
  *     the member is leaving                           PEER_LOST
@@ -184,7 +190,8 @@ static void update_entry_of_known_member(uint64_t now, const struct join *join,
 }
 
 /* Find what a join states about one counter. Rules 29 and 31: if it has no record of it, the
- * member holds its base share, or only its reserve if it has no session. */
+ * member holds its base share, or only its reserve if it has no session. `held` can be less than
+ * `outstanding`, because account_base_share() already follows a lower limit that is pending. */
 static void read_stated_holdings(const struct core *core, const struct join *join,
                                  const struct account *account, const struct account_entry *entry,
                                  bool in_session, struct holdings *stated) {
@@ -311,8 +318,34 @@ static const struct account *account_at(const struct core *core, uint32_t index)
     return &core->lead.account[index];
 }
 
+/* Raise `outstanding` towards the base share, by at most `grantable` slots. */
+static void raise_to_base_share(struct account_entry *entry, int64_t grantable) {
+    /* Free slots are sums over all members, and so have 64 bits, for which core_min() is too
+     * narrow. The cast is safe, because the result is bounded by a number of the entry. */
+    const int64_t below_base_share = entry->base_share - entry->outstanding;
+    const int64_t increase = MIN(below_base_share, grantable);
+    if (increase > 0) {
+        entry->outstanding += (int32_t)increase;
+    }
+}
+
+/* The account is overdrawn: `free_slots` is negative. Others have a part of what this member
+ * reports: they have borrowed it, or it has drained and was granted again. So count it, but do not
+ * grant it. In a session, the member keeps what it has of its reserve. */
+static void withhold_slots_of_others(const struct core *core,
+                                     const struct core_heartbeat *heartbeat, uint32_t index,
+                                     struct account_entry *entry, int64_t free_slots) {
+    const int64_t fitting = entry->outstanding + free_slots;
+    const int32_t guaranteed = reserve_not_lent_out(heartbeat, account_at(core, index), entry);
+    const int64_t share = MAX(fitting, guaranteed);
+    entry->share = (int32_t)MIN(share, entry->outstanding);
+}
+
 /* Rule 17: an admission gives the member what it holds, and raises that to its base share as far as
- * slots are free. Rule 47: slots of a higher limit count as free only once that is announced. */
+ * slots are free. Rule 47: slots of a higher limit count as free only once that is announced.
+ *
+ * `grantable` never exceeds `free_slots`. So either the share is raised or a part is withheld,
+ * never both, and the raise cannot make `free_slots` stale where it is used. */
 static void choose_admission_share(struct core *core, const struct core_heartbeat *heartbeat,
                                    uint32_t index, struct account_entry *entry) {
     const int64_t grantable = account_grantable_slots(core, account_at(core, index));
@@ -321,23 +354,11 @@ static void choose_admission_share(struct core *core, const struct core_heartbea
     const int64_t free_slots =
         in_session ? account_free_slots(core, account_at(core, index)) : grantable;
 
-    /* Free slots are sums over all members, and so have 64 bits, for which core_min() is too
-     * narrow. The casts are safe, because each result is bounded by a number of the entry. */
-    const int64_t below_base_share = entry->base_share - entry->outstanding;
-    const int64_t increase = MIN(below_base_share, grantable);
-    if (increase > 0) {
-        entry->outstanding += (int32_t)increase;
-    }
+    raise_to_base_share(entry, grantable);
     entry->share = entry->outstanding;
 
     if (free_slots < 0) {
-        /* Others have a part of what this member reports: they have borrowed it, or it has drained
-         * and was granted again. So count it, but do not grant it. In a session, the member keeps
-         * what it has of its reserve. */
-        const int64_t fitting = entry->outstanding + free_slots;
-        const int32_t guaranteed = reserve_not_lent_out(heartbeat, account_at(core, index), entry);
-        const int64_t share = MAX(fitting, guaranteed);
-        entry->share = (int32_t)MIN(share, entry->outstanding);
+        withhold_slots_of_others(core, heartbeat, index, entry, free_slots);
     }
 }
 
@@ -352,12 +373,11 @@ static int32_t admission_share_under_throttle(const struct core_heartbeat *heart
     return slots_reported_by_member(account);
 }
 
-/* Make the grant that the admission carries for the account with this index. */
-static void grant_at_admission(struct core *core, const struct core_heartbeat *heartbeat,
-                               const struct peer *peer, uint32_t index) {
-    struct account_entry *entry = account_entry(core, account_at(core, index), peer);
-
-    choose_admission_share(core, heartbeat, index, entry);
+/* Rules 50 and 20: cut the share down to a lower grant limit, and to a throttled limit. Each cut is
+ * a minimum, and changes only `share`. */
+static void cap_admission_share(struct core *core, const struct core_heartbeat *heartbeat,
+                                const struct peer *peer, uint32_t index,
+                                struct account_entry *entry) {
     if (account_has_lower_grant_limit(account_at(core, index))) {
         entry->share = core_min(
             entry->share, admission_share_under_lower_limit(core, account_at(core, index), peer));
@@ -366,6 +386,17 @@ static void grant_at_admission(struct core *core, const struct core_heartbeat *h
         entry->share = core_min(entry->share,
                                 admission_share_under_throttle(heartbeat, account_at(core, index)));
     }
+}
+
+/* Make the grant that the admission carries for the account with this index. The share is chosen
+ * first, because it is taken from `outstanding`, and assumed usage must be counted but not granted.
+ */
+static void grant_at_admission(struct core *core, const struct core_heartbeat *heartbeat,
+                               const struct peer *peer, uint32_t index) {
+    struct account_entry *entry = account_entry(core, account_at(core, index), peer);
+
+    choose_admission_share(core, heartbeat, index, entry);
+    cap_admission_share(core, heartbeat, peer, index, entry);
     if (peer->lead.lost_state && account_at(core, index)->counter->usage_stored) {
         assume_usage_of_lost_state(account_at(core, index), entry);
     }
@@ -451,13 +482,21 @@ static bool may_be_reported_gone(const struct core *core, uint64_t now, const st
     return false;
 }
 
+/* What a join omits can count for a window from now. The accounts measure that window from `ended`,
+ * so set it as if a session had ended now, unless one has ended before. */
+static void start_window_of_omitted_usage(struct peer *peer, uint64_t now) {
+    if (peer->lead.ended == 0) {
+        peer->lead.ended = now;
+    }
+}
+
 /* Take over all that a join says about the member. That counts even if it is not admitted. */
 static void learn_from_join(struct core *core, uint64_t now, const struct core_heartbeat *heartbeat,
                             struct peer *peer, bool new_boot) {
     learn_gone_members(core, heartbeat);
     peer->lead.omits = heartbeat->omits;
-    if (heartbeat->omits != CORE_OMITS_NOTHING && peer->lead.ended == 0) {
-        peer->lead.ended = now; /* what it omits can count for a window from now */
+    if (heartbeat->omits != CORE_OMITS_NOTHING) {
+        start_window_of_omitted_usage(peer, now);
     }
 
     join_count_held_slots(core, now, heartbeat, peer, new_boot);
@@ -487,13 +526,40 @@ static void acknowledge_leaving_member(struct core *core, uint64_t now,
     schedule_broadcast_at(core, now);
 }
 
+/* A member is taken as lost, and later named as gone, by the time since `last_ack`. Let that time
+ * begin again, although nothing is acknowledged. */
+static void restart_silence_timer(struct peer *peer, uint64_t now) {
+    peer->lead.last_ack = now;
+}
+
 /* The accounts have the member's slots now, so it is known even if it is not admitted. Without a
- * session it is PEER_GONE, which means that it holds at most its `outstanding`. */
+ * session it is PEER_GONE, which means that it holds at most its `outstanding`. In a session of
+ * the previous coordinator it is PEER_LIVE, even while it has none of this one. */
 static void mark_member_as_known(struct core *core, uint64_t now, struct peer *peer,
                                  bool in_session) {
     peer->lead.state = in_session ? PEER_LIVE : PEER_GONE;
-    peer->lead.last_ack = now;
+    restart_silence_timer(peer, now);
     accounts_shrink_unaccounted(core, now);
+}
+
+/* Rule 13: a member without a session waits as PEER_GONE, unless it was live before this join. */
+static void refuse_until_all_are_known(struct core *core, const struct core_heartbeat *heartbeat,
+                                       struct peer *peer, enum peer_state old_state) {
+    if (old_state != PEER_LIVE) {
+        peer->lead.state = PEER_GONE;
+    }
+    join_refuse(core, heartbeat, /* rule = */ 13, "not all members are known since the take-over");
+}
+
+static void refuse_while_reported_gone(struct core *core, uint64_t now,
+                                       const struct core_heartbeat *heartbeat, struct peer *peer) {
+    restart_silence_timer(peer, now); /* so it is not named any more */
+    join_refuse(core, heartbeat, /* rule = */ 48, "a member can still report it as gone");
+}
+
+/* Return true if the coordinator takes the session of a member in this state to have ended. */
+static bool is_written_off(enum peer_state state) {
+    return state == PEER_UNKNOWN_GONE || state == PEER_LOST || state == PEER_GONE;
 }
 
 /* Count what the member holds, and admit it unless a rule makes it wait. */
@@ -512,16 +578,11 @@ void join_process(struct core *core, uint64_t now, const struct core_heartbeat *
     }
 
     if (!in_session && !coordinator_knows_all_members(core)) {
-        if (old_state != PEER_LIVE) {
-            peer->lead.state = PEER_GONE;
-        }
-        join_refuse(core, heartbeat, /* rule = */ 13,
-                    "not all members are known since the take-over");
+        refuse_until_all_are_known(core, heartbeat, peer, old_state);
         return;
     }
     if (may_be_reported_gone(core, now, peer)) {
-        peer->lead.last_ack = now; /* so it is not named any more */
-        join_refuse(core, heartbeat, /* rule = */ 48, "a member can still report it as gone");
+        refuse_while_reported_gone(core, now, heartbeat, peer);
         return;
     }
     if (in_session && join_must_await_lenders(core, now, peer)) {
@@ -530,9 +591,7 @@ void join_process(struct core *core, uint64_t now, const struct core_heartbeat *
         return;
     }
 
-    const bool was_written_off =
-        old_state == PEER_UNKNOWN_GONE || old_state == PEER_LOST || old_state == PEER_GONE;
-    if (in_session && was_written_off) {
+    if (in_session && is_written_off(old_state)) {
         core->stats.valid_gone++;
     }
     start_member_session(core, now, heartbeat, peer);

@@ -28,10 +28,19 @@ static uint64_t clamped_age_ms(uint64_t now, int64_t since) {
     return core_min_u64((uint64_t)((int64_t)now - since), for_ever);
 }
 
-/* Return true if the accounts have all that was sent with a part. Its `uncounted`, the last time at
- * which mail can have been sent without being counted, is then `for_ever` ago. */
+/* Return true if the accounts have all that was sent with a part. Its `uncounted_at`, the last time
+ * at which mail can have been sent without being counted, is then `for_ever` ago. */
 static bool all_usage_is_counted(uint64_t now, const struct quarantine *part) {
-    return clamped_age_ms(now, part->uncounted) == for_ever;
+    return clamped_age_ms(now, part->uncounted_at) == for_ever;
+}
+
+static bool some_usage_is_uncounted(uint64_t now, const struct quarantine *part) {
+    return clamped_age_ms(now, part->uncounted_at) < for_ever;
+}
+
+/* Return the `uncounted_at` for which all_usage_is_counted() is true from now on. */
+static int64_t time_for_all_counted(uint64_t now) {
+    return (int64_t)now - (int64_t)for_ever;
 }
 
 /* Return the index of a node in the quarantines of a configuration, or NOT_FOUND. */
@@ -49,7 +58,7 @@ static int find_quarantined_node(const struct core_membership *membership, uint6
 void quarantine_start(struct core *core, uint64_t now) {
     for (uint32_t i = 0; i < core->committed.quarantined; i++) {
         core->quota.quarantine[i] = (struct quarantine){
-            .changed = (int64_t)now, .uncounted = (int64_t)now, .bound = NO_BOUND};
+            .changed_at = (int64_t)now, .uncounted_at = (int64_t)now, .bound = NO_BOUND};
     }
     core->quota.rates_read = false;
 }
@@ -57,8 +66,8 @@ void quarantine_start(struct core *core, uint64_t now) {
 void quarantine_get_ages(const struct core *core, uint64_t now, struct core_quarantine_age *out) {
     for (uint32_t i = 0; i < core->committed.quarantined; i++) {
         const struct quarantine *part = &core->quota.quarantine[i];
-        out[i] = (struct core_quarantine_age){.changed = clamped_age_ms(now, part->changed),
-                                              .uncounted = clamped_age_ms(now, part->uncounted),
+        out[i] = (struct core_quarantine_age){.changed = clamped_age_ms(now, part->changed_at),
+                                              .uncounted = clamped_age_ms(now, part->uncounted_at),
                                               .bound = part->bound};
     }
 }
@@ -97,9 +106,10 @@ void quarantine_merge_ages(struct core *core, uint64_t now,
                            const struct core_quarantine_age *ages) {
     for (uint32_t i = 0; i < core->committed.quarantined; i++) {
         struct quarantine *part = &core->quota.quarantine[i];
-        const bool new_changed = merge_quarantine_age(core, now, &part->changed, ages[i].changed);
+        const bool new_changed =
+            merge_quarantine_age(core, now, &part->changed_at, ages[i].changed);
         const bool new_uncounted =
-            merge_quarantine_age(core, now, &part->uncounted, ages[i].uncounted);
+            merge_quarantine_age(core, now, &part->uncounted_at, ages[i].uncounted);
         const bool new_bound = merge_quarantine_bound(part, ages[i].bound);
 
         if (new_changed || new_uncounted || new_bound) {
@@ -193,7 +203,7 @@ static bool can_inherit_from(const struct core *core, const struct peer *peer) {
 
 /* Note in each account what this node inherits of a dead member: its usage above an equal part.
  * @return false if there is nothing to inherit */
-static bool choose_usage_to_inherit(struct core *core, const struct peer *peer) {
+static bool note_usage_to_inherit(struct core *core, const struct peer *peer) {
     const bool inherits = can_inherit_from(core, peer);
     bool any_excess = false;
 
@@ -232,6 +242,20 @@ static uint64_t age_of_borrowed_usage(const struct core *core, uint64_t now,
     return (uint64_t)(age - age / (DRIFT_DIVISOR / 2)); /* less twice the clock drift */
 }
 
+static bool inheritance_is_requested(const struct inheritance_from_dead *from_dead) {
+    return from_dead->began != 0;
+}
+
+/* Return true if the driver is storing the inheritance, and has not yet taken a session for it. */
+static bool inheritance_is_awaited(const struct core *core, uint64_t now) {
+    const struct inheritance_from_dead *from_dead = &core->quota.from_dead;
+
+    if (!inheritance_is_requested(from_dead) || from_dead->stored) {
+        return false;
+    }
+    return now <= from_dead->began + core->timers.session;
+}
+
 /* Ask the driver to add what dead members have borrowed to the usage of this node, if there is any.
  */
 static void request_inheritance_from_dead(struct core *core, uint64_t now) {
@@ -239,7 +263,8 @@ static void request_inheritance_from_dead(struct core *core, uint64_t now) {
 
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
-        if (choose_usage_to_inherit(core, peer)) {
+        const bool any_noted = note_usage_to_inherit(core, peer);
+        if (any_noted) {
             action.age_ms = core_min_u64(action.age_ms, age_of_borrowed_usage(core, now, peer));
         }
     }
@@ -254,11 +279,10 @@ static void request_inheritance_from_dead(struct core *core, uint64_t now) {
 bool quarantine_await_inheritance(struct core *core, uint64_t now) {
     const struct inheritance_from_dead *from_dead = &core->quota.from_dead;
 
-    if (from_dead->began == 0 && core->holds && core->pending_holds) {
+    if (!inheritance_is_requested(from_dead) && core->holds && core->pending_holds) {
         request_inheritance_from_dead(core, now);
     }
-    return from_dead->began != 0 && !from_dead->stored &&
-           now <= from_dead->began + core->timers.session;
+    return inheritance_is_awaited(core, now);
 }
 
 uint32_t core_usage_to_inherit(const struct core *core, uint32_t key) {
@@ -274,7 +298,7 @@ uint32_t core_usage_to_inherit(const struct core *core, uint32_t key) {
 }
 
 void core_on_dead_members_usage_stored(struct core *core) {
-    core->quota.from_dead.stored = core->quota.from_dead.began != 0;
+    core->quota.from_dead.stored = inheritance_is_requested(&core->quota.from_dead);
 }
 
 /* Rules 59 and 62: the bound is the largest fraction of any quota that the accounts show for the
@@ -320,14 +344,14 @@ static uint32_t add_usage_bounds(uint64_t now, const struct quarantine *part, ui
 /* This node has missed an epoch, so it knows nothing of the part. */
 static void forget_usage_of_part(struct quarantine *part, uint64_t now) {
     part->bound = NO_BOUND;
-    part->uncounted = (int64_t)now;
+    part->uncounted_at = (int64_t)now;
 }
 
 /* The node of this part leaves without a hand-over. The sum of the bounds needs the old
- * `uncounted`. */
+ * `uncounted_at`. */
 static void add_uncounted_usage(struct quarantine *part, uint64_t now, const struct peer *peer) {
     part->bound = add_usage_bounds(now, part, peer->leaving_bound);
-    part->uncounted = (int64_t)now;
+    part->uncounted_at = (int64_t)now;
 }
 
 /* Rule 53: a quarantine keeps its ages across a commit, unless its node leaves with that commit, or
@@ -347,13 +371,13 @@ void quarantine_carry_over_ages(struct core *core, uint64_t now, uint64_t epoch)
         if (old_index >= 0) {
             next[i] = core->quota.quarantine[old_index];
         } else {
-            next[i] = (struct quarantine){.changed = (int64_t)now,
-                                          .uncounted = (int64_t)now - (int64_t)for_ever,
+            next[i] = (struct quarantine){.changed_at = (int64_t)now,
+                                          .uncounted_at = time_for_all_counted(now),
                                           .bound = NO_BOUND};
         }
 
         if (!is_next_epoch || leaves) {
-            next[i].changed = (int64_t)now;
+            next[i].changed_at = (int64_t)now;
         }
         if (!is_next_epoch) {
             forget_usage_of_part(&next[i], now);
@@ -408,9 +432,9 @@ bool quarantine_affects_counter(const struct core *core, uint64_t now,
         const struct quarantine *part = &core->quota.quarantine[i];
         const bool usage_is_bounded =
             counter->usage_stored &&
-            (part->bound != NO_BOUND || clamped_age_ms(now, part->uncounted) > window_ms);
+            (part->bound != NO_BOUND || clamped_age_ms(now, part->uncounted_at) > window_ms);
 
-        if (clamped_age_ms(now, part->changed) > window_ms) {
+        if (clamped_age_ms(now, part->changed_at) > window_ms) {
             continue;
         }
         if (!usage_is_bounded || !account_has_all_usage(core, account)) {
@@ -421,7 +445,10 @@ bool quarantine_affects_counter(const struct core *core, uint64_t now,
 }
 
 /* Rule 59: of each quota, the fraction that a bound names stays in `unaccounted`. Rule 57: so does
- * the fraction that a member with a lost state cannot list. */
+ * the fraction that a member with a lost state cannot list.
+ *
+ * A part with NO_BOUND adds nothing here. While its uncounted usage is in the window,
+ * quarantine_affects_counter() is true, and so `unaccounted` is kept instead. */
 int64_t quarantine_usage_bound(const struct core *core, uint64_t now, const struct counter *counter,
                                int64_t limit) {
     const uint64_t window_ms = core_add_clock_drift(local_window_ms(counter));
@@ -429,7 +456,7 @@ int64_t quarantine_usage_bound(const struct core *core, uint64_t now, const stru
 
     for (uint32_t i = 0; i < core->committed.quarantined && counter->usage_stored; i++) {
         const struct quarantine *part = &core->quota.quarantine[i];
-        if (clamped_age_ms(now, part->uncounted) <= window_ms) {
+        if (clamped_age_ms(now, part->uncounted_at) <= window_ms) {
             sum += (limit * part->bound + CORE_WHOLE - 1) / CORE_WHOLE;
         }
     }
@@ -448,7 +475,7 @@ int64_t quarantine_usage_bound(const struct core *core, uint64_t now, const stru
  * all holders have reported. */
 bool quarantine_usage_is_accounted(const struct core *core, uint64_t now) {
     for (uint32_t i = 0; i < core->committed.quarantined; i++) {
-        if (clamped_age_ms(now, core->quota.quarantine[i].uncounted) < for_ever) {
+        if (some_usage_is_uncounted(now, &core->quota.quarantine[i])) {
             return false;
         }
     }
@@ -486,6 +513,24 @@ void core_report_usage_inherited(struct core *core, uint64_t member) {
 
 /* ---- the end of a quarantine ---- */
 
+/* An excess of 0 would say that all usage is listed. */
+enum { SMALLEST_EXCESS = 1 };
+
+/* Note by which fraction of a limit this node's base share among `lost_among`, the holders when it
+ * lost its state, can exceed that among the present `holders`. */
+static void note_excess_of_lost_state(struct core *core, const struct share_holders *lost_among,
+                                      const struct share_holders *holders) {
+    const int32_t old_fraction =
+        (int32_t)fraction_of_limit(1, share_holders_min_recent_count(lost_among));
+    const int32_t new_fraction = CORE_WHOLE / (int32_t)holders->count;
+    core->quota.rates_excess = (uint32_t)core_max(old_fraction - new_fraction, SMALLEST_EXCESS);
+
+    /* If parts were quarantined, it may have inherited usage that it never reported. */
+    if (share_holders_min_recent_count(lost_among) < lost_among->count) {
+        core->quota.rates_excess = CORE_WHOLE;
+    }
+}
+
 /* Rule 57: a node that has lost its state cannot list the quotas whose usage it only assumes. If
  * its base shares have fallen since, it reports the difference as a fraction of a limit. */
 void core_report_quotas_read(struct core *core, const struct share_holders *lost_among,
@@ -494,15 +539,7 @@ void core_report_quotas_read(struct core *core, const struct share_holders *lost
 
     core->quota.rates_excess = 0;
     if (lost_among != NULL && !share_holders_keep_base_shares(lost_among, holders)) {
-        const int32_t old_fraction =
-            (int32_t)fraction_of_limit(1, share_holders_min_recent_count(lost_among));
-        const int32_t new_fraction = CORE_WHOLE / (int32_t)holders->count;
-        core->quota.rates_excess = (uint32_t)core_max(old_fraction - new_fraction, 1);
-
-        /* If parts were quarantined, it may have inherited usage that it never reported. */
-        if (share_holders_min_recent_count(lost_among) < lost_among->count) {
-            core->quota.rates_excess = CORE_WHOLE;
-        }
+        note_excess_of_lost_state(core, lost_among, holders);
     }
 
     core->quota.rates_read = true;
@@ -537,7 +574,7 @@ static bool any_usage_is_uncounted(const struct core *core, uint64_t now, uint64
 
     for (uint32_t i = 0; i < core->committed.quarantined; i++) {
         if (!uncounted) {
-            uncounted = clamped_age_ms(now, core->quota.quarantine[i].uncounted) < longest;
+            uncounted = clamped_age_ms(now, core->quota.quarantine[i].uncounted_at) < longest;
         }
     }
     return uncounted;
@@ -555,7 +592,7 @@ uint64_t core_quarantines_ready_to_end(const struct core *core, uint64_t now, ui
     bool all_are_ready = true;
 
     for (uint32_t i = 0; i < core->committed.quarantined && i < MASK_BITS; i++) {
-        const uint64_t age = clamped_age_ms(now, core->quota.quarantine[i].changed);
+        const uint64_t age = clamped_age_ms(now, core->quota.quarantine[i].changed_at);
         if (age >= longest || (may_end_early && age >= unstored)) {
             ready |= UINT64_C(1) << i;
         } else {
