@@ -12,7 +12,7 @@
  * address is *passed over* if it has deferred this message, and its retry time is not reached.
  *
  * Exim's expansions call this file in the following order. A child inherits `child` and
- * `next_child` from the parent.
+ * `child_permit` from the parent.
  *
  *     parent  before each fork      refused_hosts_init(), refused_hosts_prepare_child()
  *     child   for each address      refused_hosts_on_retry_check(), which can raise a doubt
@@ -47,12 +47,18 @@ static pid_t parent; /* the last process that has called refused_hosts_init(); 0
  * next_in_list(), is_listed() and record_once() are needed to use a list as a set. REFUSED_HOSTS
  * also has recipients, and so can have a host several times.
  *
- * Each of these three lists contains the one before it. The last column says what it decides.
+ * A list only grows, and all processes of a delivery share it.
  *
- *     FULL_HOSTS     a child got no slot there      whether mail may go to the fallback hosts
- *     REFUSED_HOSTS  those, and those refused to a  which hosts are doubtful, and get the other
- *                    call-out or for another host   retry key
- *     UNASKED_HOSTS  those, and those passed over   which hosts get the short retry rule
+ *     list             added by                  decides
+ *     REFUSED_HOSTS    record_refusal()          which hosts are doubtful, and get the other key
+ *     UNASKED_HOSTS    the same, or a pass-over  which hosts get the short retry rule
+ *     PASSED_IPS       a pass-over               which of their addresses get the other key
+ *     FULL_HOSTS       wait_for_full_host()      |
+ *     WAITING_DOMAINS  the same, raise_doubt()   | whether mail may go to the fallback hosts:
+ *     DOWN_HOSTS       record_child_failed()     | see domain_waits_for_slot()
+ *     FAILED_DOMAINS   record_child_failed()     |
+ *
+ * WAITING_DOMAINS also decides which domains get the short retry rule.
  */
 enum list {
     REFUSED_HOSTS,   /* hosts that were refused, also for the sake of an earlier one */
@@ -67,12 +73,12 @@ enum list {
 enum { KEY_BYTES = 64 };
 static char list_keys[LIST_COUNT][KEY_BYTES];
 
-/* What the parent knows of its next child. */
+/* What the parent has decided before the fork. In a child, this is about that child itself. */
 static enum {
-    CHILD_UNKNOWN, /* an older copy of the configuration does not pass this on */
-    CHILD_FREE,    /* it may try its hosts */
-    CHILD_HELD     /* it has fallback hosts, but mail of its domain waits for a slot */
-} next_child;
+    PERMIT_UNKNOWN, /* an older copy of the configuration does not pass this on */
+    PERMIT_GRANTED, /* it may try its hosts */
+    PERMIT_DENIED   /* it has fallback hosts, but mail of its domain waits for a slot */
+} child_permit;
 
 struct address {
     char host[HOST_BYTES]; /* empty: none */
@@ -81,16 +87,30 @@ struct address {
 
 enum { TRIED_MAX = 50 }; /* Exim's hosts_max_try_hardlimit; further hosts never count as down */
 
-/* A child's way through its list of hosts. */
+/* A child's way through its list of hosts. It has these states:
+ *
+ *     free      at first
+ *     doubting  has_doubt(): from raise_doubt() until settle_doubt(), at Exim's next address
+ *     awaiting  is_awaiting(): from await_host() on, after a refusal or a skipped doubtful host
+ *
+ * An awaiting child can have further doubts, but they no longer change the awaited host. */
 static struct {
     char awaited[HOST_BYTES]; /* the first host that was refused or skipped; empty: none */
     char refused[HOST_BYTES]; /* the last host that was refused */
     struct address tried;     /* of the last tcp:connect */
     struct address doubtful;  /* its host was refused to another child, so Exim may skip it */
-    bool is_selective;        /* a host has deferred some recipient, so it may accept others */
+    bool has_usable_host;     /* one was passed over, or has deferred only single recipients */
     size_t host_count;
     char hosts[TRIED_MAX][HOST_BYTES]; /* of each tcp:connect */
 } child;
+
+static bool is_awaiting(void) {
+    return child.awaited[0] != '\0';
+}
+
+static bool has_doubt(void) {
+    return child.doubtful.host[0] != '\0';
+}
 
 bool is_transport_process(void) {
     return parent != 0 && parent != getpid();
@@ -119,9 +139,13 @@ static const struct refusal *next_in_list(enum list list, const struct refusal *
     return refused_hosts_next(shared, list_keys[list], last);
 }
 
+static const char *name_of(const struct refusal *row) {
+    return row->host;
+}
+
 static bool is_listed(enum list list, const char *name) {
     const struct refusal *row = next_in_list(list, NULL);
-    while (row != NULL && strcasecmp(row->host, name) != 0) {
+    while (row != NULL && strcasecmp(name_of(row), name) != 0) {
         row = next_in_list(list, row);
     }
     return row != NULL;
@@ -142,7 +166,7 @@ static bool has_lost_rows(void) {
  * may have deferred just that content. */
 static bool are_full_hosts_down(const char *domain) {
     const struct refusal *full = next_in_list(FULL_HOSTS, NULL);
-    while (full != NULL && is_listed(DOWN_HOSTS, full->host)) {
+    while (full != NULL && is_listed(DOWN_HOSTS, name_of(full))) {
         full = next_in_list(FULL_HOSTS, full);
     }
     return full == NULL && is_listed(FAILED_DOMAINS, domain);
@@ -168,35 +192,45 @@ void refused_hosts_prepare_child(const char *host, const char *ip, const char *d
     const bool is_held = is_fallback && domain_waits_for_slot(domain);
 
     if (domain[0] == '\0') {
-        next_child = CHILD_UNKNOWN;
+        child_permit = PERMIT_UNKNOWN;
     } else {
-        next_child = is_held ? CHILD_HELD : CHILD_FREE;
+        child_permit = is_held ? PERMIT_DENIED : PERMIT_GRANTED;
     }
 }
 
 /* Make the mail of this child wait for a host, unless it waits for an earlier one. */
 static void await_host(const char *host) {
-    if (child.awaited[0] == '\0') {
+    if (!is_awaiting()) {
         (void)snprintf(child.awaited, sizeof child.awaited, "%s", host);
     }
+}
+
+/* Record any refusal: for lack of a slot, or for the sake of an earlier host. */
+static void record_refusal(const char *host, const char *recipient) {
+    /* Call-outs run in the parent, and may ask the backup. So no recipient waits after those. */
+    refused_hosts_record(shared, list_keys[REFUSED_HOSTS],
+                         is_transport_process() ? recipient : NULL, host, DAY_S);
+    record_once(UNASKED_HOSTS, host);
+}
+
+/* This child has had no slot at the host, so it waits, and so does all mail of its domain. */
+static void wait_for_full_host(const char *host, const char *domain) {
+    record_once(FULL_HOSTS, host);
+    record_once(WAITING_DOMAINS, domain);
+    await_host(host);
+    (void)snprintf(child.refused, sizeof child.refused, "%s", host);
 }
 
 void refused_hosts_add(const char *host, const char *recipient) {
     if (parent == 0) {
         refused_hosts_init();
     }
+    record_refusal(host, recipient);
 
-    /* Call-outs run in the parent, and may ask the backup. So no recipient waits after those. */
-    refused_hosts_record(shared, list_keys[REFUSED_HOSTS],
-                         is_transport_process() ? recipient : NULL, host, DAY_S);
-    record_once(UNASKED_HOSTS, host);
-
+    /* Without a recipient, the host is not full: it was refused for the sake of an earlier one. */
     const char *at_sign = recipient != NULL ? strrchr(recipient, '@') : NULL;
     if (is_transport_process() && at_sign != NULL) {
-        record_once(FULL_HOSTS, host);
-        record_once(WAITING_DOMAINS, at_sign + 1);
-        await_host(host);
-        (void)snprintf(child.refused, sizeof child.refused, "%s", host);
+        wait_for_full_host(host, /* domain = */ at_sign + 1);
     }
 }
 
@@ -229,7 +263,7 @@ static bool is_same_address(const struct address *address, const struct address 
 /* Exim has come to the address `next`. If that is not the doubtful address, Exim has skipped the
  * doubtful one, and the mail must wait for its host. */
 static void settle_doubt(const struct address *next) {
-    if (child.doubtful.host[0] != '\0' && !is_same_address(&child.doubtful, next)) {
+    if (has_doubt() && !is_same_address(&child.doubtful, next)) {
         await_host(child.doubtful.host);
     }
     child.doubtful.host[0] = '\0';
@@ -246,29 +280,33 @@ void refused_hosts_on_connect(const char *host, const char *ends) {
 void refused_hosts_pass_over(void) {
     record_once(PASSED_IPS, child.tried.ip);
     record_once(UNASKED_HOSTS, child.tried.host);
-    child.is_selective = true;
+    child.has_usable_host = true;
 }
 
 /* After the last host has failed: has this child really tried them all? Not if it waits for a slot,
  * has passed over a host, or has had single recipients deferred. */
 static bool has_child_failed_everywhere(void) {
-    if (!is_transport_process() || next_child != CHILD_FREE) {
+    if (!is_transport_process() || child_permit != PERMIT_GRANTED) {
         return false;
     }
-    return child.awaited[0] == '\0' && !child.is_selective;
+    return !is_awaiting() && !child.has_usable_host;
+}
+
+static void record_child_failed(const char *domain) {
+    record_once(FAILED_DOMAINS, domain);
+    for (size_t i = 0; i < child.host_count; i++) {
+        record_once(DOWN_HOSTS, child.hosts[i]);
+    }
 }
 
 void refused_hosts_on_event(const char *event, const char *domain) {
-    if (!child.is_selective) {
-        child.is_selective = strcmp(event, "msg:rcpt:host:defer") == 0;
+    if (!child.has_usable_host) {
+        child.has_usable_host = strcmp(event, "msg:rcpt:host:defer") == 0;
     }
 
     /* Exim raises msg:defer when the last host has failed for the whole connection. */
     if (strcmp(event, "msg:defer") == 0 && has_child_failed_everywhere()) {
-        record_once(FAILED_DOMAINS, domain);
-        for (size_t i = 0; i < child.host_count; i++) {
-            record_once(DOWN_HOSTS, child.hosts[i]);
-        }
+        record_child_failed(domain);
     }
 }
 
@@ -297,17 +335,21 @@ static bool was_passed_over(const char *host, const char *ip) {
     return is_listed(UNASKED_HOSTS, host) && (ip[0] == '\0' || is_listed(PASSED_IPS, ip));
 }
 
-/* @return whether the address was refused or passed over, so that its retry record needs the key
- *         that other mail does not look up */
+/* Exim has come to this address. Settle the doubt about the last one, and perhaps raise a new one.
+ */
+static void advance_to_address(const struct address *address, const char *ip, const char *domain,
+                               bool was_refused) {
+    settle_doubt(address);
+    if (was_refused && is_transport_process() && !was_just_tried(address, ip)) {
+        raise_doubt(address, domain);
+    }
+}
+
 bool refused_hosts_on_retry_check(const char *host, const char *ip, const char *domain) {
     const struct address address = make_address(host, ip);
     const bool was_refused = has_lost_rows() || is_listed(REFUSED_HOSTS, host);
 
-    settle_doubt(&address);
-    if (was_refused && is_transport_process() && !was_just_tried(&address, ip)) {
-        raise_doubt(&address, domain);
-    }
-
+    advance_to_address(&address, ip, domain, was_refused);
     return was_refused || was_passed_over(host, ip);
 }
 
@@ -315,11 +357,11 @@ bool refused_hosts_on_retry_check(const char *host, const char *ip, const char *
  * recipient was refused another host. */
 static bool awaits_earlier_host(const char *host, const char *recipient) {
     const struct refusal *of_recipient = NULL;
-    if (next_child == CHILD_UNKNOWN) {
+    if (child_permit == PERMIT_UNKNOWN) {
         of_recipient = refused_hosts_find_awaited(shared, list_keys[REFUSED_HOSTS], recipient);
     }
 
-    if (child.awaited[0] != '\0') {
+    if (is_awaiting()) {
         return true;
     }
     return of_recipient != NULL && strcasecmp(of_recipient->host, host) != 0;
@@ -331,7 +373,7 @@ bool must_wait_for_earlier_refusal(const char *host, const char *recipient, bool
     }
 
     const bool awaits_host = awaits_earlier_host(host, recipient);
-    if (next_child == CHILD_HELD) {
+    if (child_permit == PERMIT_DENIED) {
         return true;
     }
     if (!awaits_host) {
@@ -364,14 +406,14 @@ static const char *regex_of_refusals(enum list list, const char *before, const c
     size_t length = 0;
     for (const struct refusal *refusal = next_in_list(list, NULL); refusal != NULL;
          refusal = next_in_list(list, refusal)) {
-        if (is_name_garbled(refusal->host) ||
+        if (is_name_garbled(name_of(refusal)) ||
             length + ESCAPED_HOST_BYTES + AFFIX_BYTES >= sizeof text) {
             return match_all;
         }
 
         const char *separator = length == 0 ? before : "|";
         length += (size_t)snprintf(text + length, AFFIX_BYTES, "%s", separator);
-        for (const char *host = refusal->host; *host != '\0'; host++) {
+        for (const char *host = name_of(refusal); *host != '\0'; host++) {
             /* A backslash before a character other than a letter or digit makes it literal. */
             if (!isalnum((unsigned char)*host)) {
                 text[length++] = '\\';

@@ -10,6 +10,18 @@
  * which that process inherits with the connection. The slot is free when the last process has
  * closed the descriptor or has ended.
  *
+ * A slot has an entry of `slots`, can be the *unconnected slot* of the child's attempt, and can
+ * have a copy of its descriptor in the child's *box*. A child has one connection at a time, so the
+ * box has at most one copy.
+ *
+ *     state     entry   unconnected  in the box  entered by
+ *     free      free    no           no          release_slot()
+ *     acquired  in use  yes          yes         enter_acquired()
+ *     spare     in use  yes          no          enter_spare(), if there is no connection
+ *     greeted   in use  no           yes         attempt_enter_greeted()
+ *
+ * A spare slot can be acquired again for the same host. A call-out has only the entry.
+ *
  * attempt_state.c has the state of a child, waits.c decides how long it waits, and boxes.c keeps
  * the slot of a connection that a child returns to its parent.
  */
@@ -31,7 +43,7 @@ enum { SLOTS_MAX = 16 }; /* a process that receives mail may call out to verify 
 
 /* dlfunc has no place for data, so the state of this file is global. */
 static struct slot {
-    struct held_slot held;   /* held.keep is ENTRY_FREE, or a descriptor, or negative for none */
+    struct held_slot held;   /* see is_entry_in_use() and descriptor_of() */
     char remote[TEXT_BYTES]; /* "ADDRESS PORT" of the receiver */
 } slots[SLOTS_MAX];
 
@@ -40,6 +52,13 @@ enum { ENTRY_FREE = 0 };
 
 static bool is_entry_in_use(const struct slot *slot) {
     return slot->held.keep != ENTRY_FREE;
+}
+
+/* Return the descriptor of an entry in use. It is negative if slotshare_leave() has failed. The
+ * slot then stays with held.handle, no other process can inherit it, and each system call on the
+ * descriptor fails without an effect. */
+static int descriptor_of(const struct slot *slot) {
+    return slot->held.keep;
 }
 
 /* Store the outcome of an acquisition. A failed one has left `held` zeroed, which is ENTRY_FREE. */
@@ -81,11 +100,29 @@ struct slotshare_connection names_for_limits(const struct settings *settings,
     return names.call.connection;
 }
 
-static void release_slot(const struct settings *settings, struct slot *slot) {
-    struct call call = {.held = slot->held};
+/* Release the slot in the segment, and close its descriptor. call_release() takes the descriptor
+ * over, and leaves -1 in its place. So close() has an effect only if that function has not run. */
+static void release_in_segment(const struct settings *settings, struct call *release) {
+    (void)call_segment_and_log_errors(settings, release, call_release);
+    (void)close(release->held.keep);
+}
+
+static void enter_acquired(struct slot *slot, const char *host, unsigned recipients,
+                           const char *ends) {
+    box_put_descriptor(descriptor_of(slot));
+    (void)snprintf(slot->remote, sizeof slot->remote, "%s", find_remote_endpoint(ends));
+    attempt_enter_acquired(slot, host, recipients);
+}
+
+/* Without a copy in the box, the unconnected slot ends with this process. */
+static void enter_spare(void) {
     box_empty();
-    (void)call_segment_and_log_errors(settings, &call, call_release);
-    (void)close(call.held.keep);
+}
+
+static void release_slot(const struct settings *settings, struct slot *slot) {
+    struct call release = {.held = slot->held};
+    box_empty();
+    release_in_segment(settings, &release);
 
     free_entry(slot);
     if (slot == attempt_unconnected_slot()) {
@@ -104,7 +141,7 @@ static bool can_count_at_greeting(const char *ends) {
 }
 
 /* Acquire a slot into take->call.held, and count the message with it unless it is counted, or can
- * be counted at the greeting. Note in `attempt` which of these applies.
+ * be counted at the greeting. attempt_plan_count() records which of these applies.
  * @return as slotshare_acquire_for() */
 static int acquire_slot_with_wait(const struct settings *settings, struct attempt_call *take,
                                   bool may_count_later) {
@@ -117,8 +154,8 @@ static int acquire_slot_with_wait(const struct settings *settings, struct attemp
     /* Decide when the message is counted:
      *
      *     is_counted    these limits have counted it  acquire only the connection
-     *     counts_later  at the greeting               acquire only the connection, and set due_key
-     *     neither       now, if a limit counts it     acquire both, and set counted_key
+     *     counts_later  at the greeting               acquire only the connection
+     *     neither       now, if a limit counts it     acquire both
      */
     const uint64_t key = call->limits.message_key;
     const bool is_counted = is_transport_process() && key != NO_KEY && key == attempt_counted_key();
@@ -186,7 +223,7 @@ static int acquire_into_entry(const struct settings *settings,
     }
 
     /* A program that gets the connection must inherit the slot. Clearing FD_CLOEXEC cannot fail. */
-    (void)fcntl(slot->held.keep, F_SETFD, 0);
+    (void)fcntl(descriptor_of(slot), F_SETFD, 0);
     return SLOTSHARE_OK;
 }
 
@@ -197,7 +234,7 @@ int slot_acquire(const struct settings *settings, const struct slotshare_connect
 
     slot_forget_reported_reply();
     if (can_reuse_slot(slot, host, ends)) {
-        box_empty();
+        enter_spare();
     } else {
         /* Release the slots of connections that could not be opened. */
         slots_release_closed(settings, connection, /* closed = */ NULL);
@@ -212,9 +249,7 @@ int slot_acquire(const struct settings *settings, const struct slotshare_connect
         }
     }
 
-    box_put_descriptor(slot->held.keep);
-    (void)snprintf(slot->remote, sizeof slot->remote, "%s", find_remote_endpoint(ends));
-    attempt_enter_acquired(slot, host, recipients);
+    enter_acquired(slot, host, recipients, ends);
     return SLOTSHARE_OK;
 }
 
@@ -248,7 +283,7 @@ int slot_on_smtp_greeting(const struct settings *settings,
 void slot_note_no_connection(const struct settings *settings,
                              const struct slotshare_connection *connection) {
     if (attempt_is_acquired()) {
-        box_empty();
+        enter_spare();
     } else {
         slots_release_closed(settings, connection, /* closed = */ NULL);
     }
