@@ -11,18 +11,25 @@
  * A *probe* is a batch that goes ahead without a reservation, because only a transport can find out
  * whether Exim tries its host. A *part* is all addresses of a message in one domain.
  *
- * Three marks of a part decide about its later mail. part_postpone_for_lack_of_slot() sets all
- * three, and part_keep_from_fallback() only the first.
+ * Three marks of a part decide about its later mail:
  *
  *     mark              effect                                         lasts
  *     is_postponed      no batch goes to a fallback host               for this delivery
  *     stopped_host      batches for that host are postponed at once    for this delivery
  *     held_until, host  routing first checks that host for a slot      until that time
  *
- * The probe of a part has these states:
+ * A batch stays in the queue for one of these reasons, each with a function:
+ *
+ *     function                     marks that it sets    short retry rule  may be started later
+ *     refuse_for_lack_of_slot()    all three             yes               if a limit is full
+ *     refuse_stopped_host()        none                  no                yes
+ *     refuse_fallback_host()       none                  no                yes
+ *     refuse_behind_probe()        is_postponed          no                no
+ *
+ * The probe of a part has these states. `until` ends no state, but only the wait of other batches.
  *
  *     none      at first, and after the greeting (transport.c) or the end of its process
- *     begun     begin_probe(); Exim has yet to fork its transport
+ *     begun     begin_probe(); without a transport, this lasts until the next probe or delivery
  *     running   that transport has asked (host_choice.c); if it is refused, it sets stopped_host
  *
  * facts->request never changes here. Its copy, client->request, is the question for the limits:
@@ -68,25 +75,52 @@ static void on_slot_reserved(struct service *service, const struct client *clien
 }
 
 /* Has a transport lately found that a batch of this estimated size exceeds a limit? */
-static bool is_known_oversized(const struct oversized *oversized, const struct request *request) {
-    return oversized->recipients == request->recipients && oversized->until >= service_clock();
+static bool is_known_oversized(const struct oversized *oversized, const struct request *batch) {
+    return oversized->recipients == batch->recipients && oversized->until >= service_clock();
+}
+
+/* Only a wait for a slot names a counter. request.c clears it for each request. */
+static bool has_waited_for_slot(const struct client *client) {
+    return client->counter[0] != '\0';
+}
+
+/* Keep the later batches from waiting, too. */
+static void note_vain_wait(struct service *service, struct client *client, struct parent *parent) {
+    vain_waits_note(service, client);
+    parent->waited_in_vain = true;
 }
 
 /* Keep a batch in the queue, and away from the fallback hosts. Its host gets the short retry rule
- * (retry_rule.c), which never bounces the mail. */
-static void postpone_batch(struct parent *parent, const struct request *request) {
-    part_postpone_for_lack_of_slot(request);
-    parent_record_name(parent, POSTPONED_HOST, request->to.host);
+ * (retry_rule.c), which never bounces the mail. A result that lets mail leave without limits is
+ * only answered. */
+static void refuse_for_lack_of_slot(struct service *service, struct client *client,
+                                    struct parent *parent, int result) {
+    const struct request *request = &client->request;
+    if (result_defers_mail(request, result)) {
+        part_postpone_for_lack_of_slot(request);
+        parent_record_name(parent, POSTPONED_HOST, request->to.host);
+    }
+    leave_in_queue(service, client, result);
 }
 
-/* The hook for a batch that gets no reservation. It stays in the queue, unless it only seems too
- * large, or the result lets mail leave without limits (result_defers_mail()). */
+/* An earlier batch has had no slot at this host. */
+static void refuse_stopped_host(struct service *service, struct client *client) {
+    leave_in_queue(service, client, SLOTSHARE_FULL);
+}
+
+/* The probe has had no outcome in time. No limit has refused this batch. */
+static void refuse_behind_probe(struct client *client, struct part *part) {
+    part_keep_from_fallback(part);
+    const char *name = client->request.to.host != NULL ? client->request.to.host : "the host";
+    client_append(client, "no mail waits until %s has taken other recipients\n", name);
+}
+
+/* Handle a batch that gets no reservation, with or without a wait. */
 static void on_slot_reservation_failed(struct service *service, struct client *client, int result) {
     const struct request *request = &client->request;
     struct parent *parent = find_parent_delivery_process(service, request);
-    if (parent != NULL && client->counter[0] != '\0') { /* it has waited for that counter */
-        vain_waits_note(service, client);
-        parent->waited_in_vain = true;
+    if (parent != NULL && has_waited_for_slot(client)) {
+        note_vain_wait(service, client, parent);
     }
 
     /* Let a batch that seems too large go ahead, because its recipients are only an estimate, which
@@ -98,10 +132,7 @@ static void on_slot_reservation_failed(struct service *service, struct client *c
         return;
     }
 
-    if (result_defers_mail(request, result)) {
-        postpone_batch(parent, request);
-    }
-    leave_in_queue(service, client, result);
+    refuse_for_lack_of_slot(service, client, parent, result);
 }
 
 /* Must this batch go ahead without a slot? Only a transport can find out whether Exim tries a host.
@@ -159,16 +190,12 @@ static void begin_probe(struct part *part, uint64_t host) {
 
 static void reserve(struct service *service, struct client *client);
 
-/* Call reserve() again soon, or postpone the batch if client->deadline has passed. */
+/* Call reserve() again soon, or refuse the batch if client->deadline has passed. */
 static void wait_for_probe(struct service *service, struct client *client, struct part *part) {
     const bool is_scheduled = schedule_request_retry(service, client, reserve);
-    if (is_scheduled) {
-        return;
+    if (!is_scheduled) {
+        refuse_behind_probe(client, part);
     }
-
-    part_keep_from_fallback(part);
-    const char *name = client->request.to.host != NULL ? client->request.to.host : "the host";
-    client_append(client, "no mail waits until %s has taken other recipients\n", name);
 }
 
 /* Reserve a slot for a batch, or let it go ahead without one, as a probe. Later batches for the
@@ -188,8 +215,8 @@ static void reserve(struct service *service, struct client *client) {
     client->request.hooks = &hooks;
     client->deadline = part->probe.until;
 
-    if (part->stopped_host == host) { /* an earlier batch has had no slot there */
-        leave_in_queue(service, client, SLOTSHARE_FULL);
+    if (part->stopped_host == host) {
+        refuse_stopped_host(service, client);
     } else if (follows_probe) {
         wait_for_probe(service, client, part);
     } else if (needs_probe(service, request)) {
@@ -215,11 +242,13 @@ static bool has_later_domains(const struct parent *parent, int64_t message_recip
  * 3. If it waits at all, and only for a pace, it waits as long as allow_for_pace() says. */
 static void prepare_reservation(struct service *service, struct request *request,
                                 const struct facts *facts, const struct parent *parent) {
-    if (has_later_domains(parent, /* message_recipients = */ request->recipients)) {
+    const int64_t message_recipients = request->recipients;
+    if (has_later_domains(parent, message_recipients)) {
         request->wait_ms = facts->request.wait_ms;
     }
 
-    request->recipients = estimate_recipients(facts, /* min_recipients = */ 1);
+    const int64_t batch_recipients = estimate_recipients(facts, /* min_recipients = */ 1);
+    request->recipients = batch_recipients;
     drop_alias_of_other_host(request);
 
     const bool may_wait = request->waiters != 0 || request->burst;

@@ -14,11 +14,15 @@
  * about it. They change a batch as follows:
  *
  *     event                      change
- *     a new transaction          `offered` takes over `deferred`, but see begin_transaction()
+ *     a new transaction          begin_transaction() sets `offered`, and clears `deferred`
  *     tcp:connect, greeting      set and clear awaits_greeting
  *     4xx reply to RCPT          `deferred` rises by one
  *     refusal, certain failure   `deferred` rises to `offered`
  *     other failure              is_in_doubt, unless all are deferred
+ *     the next transaction       is_in_doubt becomes the bill's is_incomplete
+ *
+ * Each estimate errs towards keeping a payment: `max_recipients` is an upper bound, `offered` and
+ * `deferred` are lower bounds. So max_recipients - deferred bounds what the batch has delivered.
  */
 #include "tools/adapters/exim/service/refund.h"
 
@@ -29,7 +33,12 @@
 
 #include "base/macros.h"
 
-enum { ALL = INT32_MAX }; /* as a number of recipients: all that there are */
+/* As `offered` or `deferred`: each recipient of the batch, however many it has. This compares as
+ * greater than any count, but must not be used in a sum. */
+enum { WHOLE_BATCH = INT32_MAX };
+
+/* As an upper bound: none is known. MIN() with a known bound gives that bound. */
+enum { UNBOUNDED = INT32_MAX };
 
 /* An amount of mail. Each batch is one message to its receiver. */
 struct volume {
@@ -40,9 +49,9 @@ struct volume {
 struct batch {
     struct batch *next;
     pid_t transport;
-    unsigned max_recipients; /* the estimate of its recipients */
-    unsigned offered;        /* at least so many are in this transaction, or ALL */
-    unsigned deferred;       /* at least so many of those are not accepted, or ALL */
+    unsigned max_recipients; /* it has at most so many */
+    unsigned offered;        /* at least so many are in this transaction, or WHOLE_BATCH */
+    unsigned deferred;       /* at least so many of those are not accepted, or WHOLE_BATCH */
     uint64_t address;        /* hash of the host address of this transaction */
     bool awaits_greeting;    /* it sends nothing before the greeting */
     bool is_in_doubt;        /* this transaction has failed, but its content may have arrived */
@@ -60,7 +69,7 @@ struct payment {
 struct bill {
     struct bill *next;
     uint64_t part;                /* the key of its struct part */
-    unsigned recipients;          /* at most so many are in all batches; ALL: unknown */
+    unsigned recipients;          /* at most so many are in all batches, or UNBOUNDED */
     unsigned delivered, rejected; /* recipients, as the parent has reported them */
     bool is_in_fallback;          /* it has been settled for the turn to the fallback hosts */
     bool is_incomplete;           /* more may have been accepted than its batches show */
@@ -88,44 +97,47 @@ static struct batch *find_batch(const struct bill *bill, pid_t transport) {
 
 /* ---- settling ---- */
 
-/* Set *is_unknown if the part still has a lease, which leaves the outcome open. */
+/* Set *is_open if the part still has a lease, so that more can be accepted. */
 static void note_open_leases(const struct service *service, const struct bill *bill,
-                             bool *is_unknown) {
+                             bool *is_open) {
     for (struct lease *lease = service->leases; lease != NULL; lease = lease->next) {
         if (line_lease_of(lease)->exim.part == bill->part && !lease_is_over(lease)) {
-            *is_unknown = true;
+            *is_open = true;
         }
     }
 }
 
-/* Return the most that receivers can have accepted or rejected, even if the parent was killed. */
+/* Return the most that receivers can have accepted or rejected, even if the parent was killed.
+ * There are two upper bounds for the recipients: the sum of what each batch can have delivered, and
+ * `by_part`, the recipients of the part less those known to be deferred. Both fail if the outcome
+ * is open: the bill is incomplete, a transport still runs, or a lease is left. */
 static struct volume max_accepted(const struct service *service, const struct bill *bill) {
     struct volume accepted = {0};
-    unsigned undeferred = bill->recipients;
-    bool is_unknown = bill->is_incomplete;
+    unsigned by_part = bill->recipients;
+    bool is_open = bill->is_incomplete;
 
-    /* Sum up what was not deferred. Nothing is certain while a transport still runs. */
     for (const struct batch *batch = bill->batches; batch != NULL; batch = batch->next) {
         if (exim_find_process(service, batch->transport) != NULL) {
-            is_unknown = true;
+            is_open = true;
         }
         if (batch->deferred < batch->max_recipients) {
             accepted.batches++;
         }
         accepted.recipients += batch->max_recipients - MIN(batch->max_recipients, batch->deferred);
-        if (batch->deferred != ALL) {
-            undeferred -= MIN(undeferred, batch->deferred);
+        if (batch->deferred != WHOLE_BATCH) { /* the true size of a whole batch is not known */
+            by_part -= MIN(by_part, batch->deferred);
         }
     }
 
-    note_open_leases(service, bill, &is_unknown);
+    note_open_leases(service, bill, &is_open);
 
-    /* If more was delivered than this estimate allows, it cannot be trusted. */
-    accepted.recipients = MIN(accepted.recipients, undeferred);
-    if (is_unknown || bill->delivered > accepted.recipients) {
-        return (struct volume){.batches = ALL, .recipients = ALL};
+    /* If more was delivered than the lower of the bounds allows, it cannot be trusted. */
+    accepted.recipients = MIN(accepted.recipients, by_part);
+    if (is_open || bill->delivered > accepted.recipients) {
+        return (struct volume){.batches = UNBOUNDED, .recipients = UNBOUNDED};
     }
 
+    /* Rejected recipients stay counted, too. A batch stays counted only with a recipient. */
     accepted.recipients = MAX(accepted.recipients, bill->delivered + bill->rejected);
     accepted.batches = MIN(accepted.batches, accepted.recipients);
     return accepted;
@@ -161,7 +173,9 @@ static void refund_all_but(struct service *service, struct bill *bill, struct vo
     }
 }
 
-/* Refund what no receiver can have accepted, and empty the bill.
+/* Refund what no receiver can have accepted, and remove the payments, batches and outcomes.
+ * `recipients`, is_in_fallback and is_incomplete stay, so an incomplete bill also refunds nothing
+ * of what its fallback hosts have counted.
  * @param mail  the hash of the message, if the refund to its sender must wait for its retry;
  *              otherwise REFUND_SENDER_NOW */
 static void settle(struct service *service, struct bill *bill, uint64_t mail) {
@@ -251,7 +265,7 @@ static struct bill *add_bill(struct parent *parent, const struct part *part) {
     }
 
     bill->part = part->cached.key;
-    bill->recipients = part->account.recipients != 0 ? part->account.recipients : ALL;
+    bill->recipients = part->account.recipients != 0 ? part->account.recipients : UNBOUNDED;
     LL_PREPEND(parent->bills, bill);
     return bill;
 }
@@ -310,13 +324,16 @@ static void add_batch(struct bill *bill, struct batch initial) {
     LL_PREPEND(bill->batches, batch);
 }
 
-/* The new transaction has the recipients that the last one has deferred. If there are none, Exim
- * goes to the next host only because the whole message has failed, so the number stays. At the same
- * address, that inference is not made, and `offered`, a lower bound, drops to 0. */
+/* Begin a transaction, and work out how many recipients it has at least. */
 static void begin_transaction(struct batch *batch, uint64_t address) {
-    if (batch->deferred > 0 || address == batch->address) {
-        batch->offered = batch->deferred;
+    if (batch->deferred > 0) {
+        batch->offered = batch->deferred; /* Exim offers again what was deferred */
+    } else if (address == batch->address) {
+        batch->offered = 0; /* a further message, of which nothing is known */
     }
+    /* Otherwise `offered` stays: without a deferral, Exim goes to another address only because the
+     * whole message has failed. */
+
     batch->deferred = 0;
     batch->address = address;
     batch->awaits_greeting = false;
@@ -346,7 +363,7 @@ bool refund_note_transaction(struct service *service, const struct client *clien
         add_batch(bill, (struct batch){.transport = client->pid,
                                        .max_recipients = (unsigned)estimate_recipients(
                                            facts, /* min_recipients = */ 2),
-                                       .offered = ALL,
+                                       .offered = WHOLE_BATCH,
                                        .address = address});
         return false;
     }
@@ -432,6 +449,16 @@ static bool has_failed_for_certain(const struct facts *facts) {
     return is_text_of_errno(text);
 }
 
+static void defer_one_recipient(struct batch *batch) {
+    if (batch->deferred != WHOLE_BATCH) {
+        batch->deferred++;
+    }
+}
+
+static bool has_undeferred_offer(const struct batch *batch) {
+    return batch->deferred < MIN(batch->offered, batch->max_recipients);
+}
+
 void refund_note_failure(struct service *service, const struct client *client,
                          const struct facts *facts) {
     struct batch *batch = find_batch(find_bill(service, &client->request), client->pid);
@@ -440,12 +467,10 @@ void refund_note_failure(struct service *service, const struct client *client,
     }
 
     if (strcmp(facts->event, "msg:rcpt:host:defer") == 0) {
-        if (batch->deferred != ALL) {
-            batch->deferred++;
-        }
+        defer_one_recipient(batch);
     } else if (batch->awaits_greeting || has_failed_for_certain(facts)) {
         defer_transaction(batch);
-    } else if (batch->deferred < MIN(batch->offered, batch->max_recipients)) {
+    } else if (has_undeferred_offer(batch)) {
         batch->is_in_doubt = true;
     }
 }

@@ -28,8 +28,19 @@
  * Other fields of a transport have these writers:
  *
  *     pipelines  set by a banner before tcp:connect; cleared by tcp:close
- *     counted    set by end_leases(); cleared if the message must count again (also next_host.c)
  *     envelope   begun by enter_connecting() and at "further"; failure_events.c adds the deferrals
+ *
+ * `counted` has the key of the limits that have counted the message, so that they do not count it
+ * again. A count is in its lease at first. The last of these changes holds:
+ *
+ *     remember_count()  a lease with a counted message ends: at tcp:close, or at a tcp:connect
+ *                       that does not use it
+ *     forget_count()    at tcp:connect, before any lease ends: the last host may have kept the
+ *                       content
+ *     next_host.c       at tcp:connect, after the leases have ended: the count was refunded
+ *
+ * client->request is a copy of facts->request. Each prepare_*_request() turns it into one question
+ * for the limits: first for the slot, and then, if there is a lease, for counting its message.
  *
  * References such as smtp.c:760 are to the source of Exim 4.96.
  */
@@ -82,17 +93,25 @@ static bool has_counted_message(struct lease *lease) {
            lease->until > service_clock();
 }
 
-/* End the leases of a transport, and remember which limits have counted its message. A lease that
- * is tied keeps its slot as long as the connection lasts. */
-static void end_leases(struct service *service, struct process *process) {
+/* The key is kept in hexadecimal, because next_host.c passes it on as request->counted. */
+static void remember_count(struct transport *transport, struct lease *lease) {
+    (void)snprintf(transport->counted, sizeof transport->counted, "%" PRIx64,
+                   line_lease_of(lease)->exim.message_key);
+}
+
+static void forget_count(struct transport *transport) {
+    transport->counted[0] = '\0';
+}
+
+/* A lease that is tied keeps its slot as long as the connection lasts. */
+static void save_count_and_end_leases(struct service *service, struct process *process) {
     struct transport *transport = &process->exim->transport;
     for (struct lease *lease = service->leases; lease != NULL; lease = lease->next) {
         if (lease->process != process) {
             continue;
         }
         if (has_counted_message(lease)) {
-            (void)snprintf(transport->counted, sizeof transport->counted, "%" PRIx64,
-                           line_lease_of(lease)->exim.message_key);
+            remember_count(transport, lease);
         }
         lease_end(service, lease);
     }
@@ -156,7 +175,7 @@ static void refuse_further_host(struct service *service, struct client *client,
     struct request *request = &client->request;
     const struct part *part = part_of(request);
 
-    end_leases(service, process);
+    save_count_and_end_leases(service, process);
     transport_refuse_host(service, request, transport);
     if (part->host[0] != '\0') {
         request->to.host = part->host;
@@ -200,14 +219,15 @@ static void note_connection_in_bill(struct service *service, struct client *clie
                                     const struct facts *facts, struct transport *transport) {
     const bool must_count_again = refund_note_transaction(service, client, facts);
     if (must_count_again) {
-        transport->counted[0] = '\0';
+        forget_count(transport);
     }
     if (!transport->pipelines) {
         refund_await_greeting(service, client);
     }
 }
 
-/* Update each record that must know that Exim tries this host. */
+/* Update each record that must know that Exim tries this host. This must precede the choice of a
+ * slot: a refusal and a payment both belong to the transaction that begins here in the bill. */
 static void note_connection_attempt(struct service *service, struct client *client,
                                     const struct facts *facts, struct transport *transport) {
     reset_host_notes(&client->request);
@@ -250,7 +270,7 @@ static void use_lease_for_connection(struct service *service, struct client *cli
 /* Give up the leases that do not fit this connection, and wait for a slot that does. */
 static void wait_for_other_slot(struct service *service, struct client *client,
                                 struct process *process, struct transport *transport) {
-    end_leases(service, process);
+    save_count_and_end_leases(service, process);
     /* This compares the new host with last_host, so that is replaced only afterwards. */
     client->request.wait_ms = next_host_begin_wait(service, client, transport);
     remember_host(transport, &client->request);
@@ -259,7 +279,7 @@ static void wait_for_other_slot(struct service *service, struct client *client,
 
 static void acquire_for_callout(struct service *service, struct client *client,
                                 const struct facts *facts, struct process *process) {
-    end_leases(service, process);
+    save_count_and_end_leases(service, process);
     client->request.wait_ms = facts->request.wait_ms; /* that of wait=, never that of burst= */
     acquire_slot_until_process_exit(service, client, &callout_hooks);
 }
@@ -306,19 +326,25 @@ static void tie_lease_to_tcp_connection(struct service *service, struct lease *l
     }
 }
 
-/* Has tcp:connect come for the current host? TRANSPORT_CONNECTING is the last step. */
+/* Has tcp:connect come for the current host? */
 static bool has_had_tcp_connect(const struct transport *transport) {
+    _Static_assert(TRANSPORT_CONNECTING > TRANSPORT_UNKNOWN &&
+                       TRANSPORT_CONNECTING > TRANSPORT_CHOOSING &&
+                       TRANSPORT_CONNECTING > TRANSPORT_HIDING_ERROR,
+                   "connecting must be the last step");
     return transport->step >= TRANSPORT_CONNECTING;
 }
 
-/* If this transport is the probe, end that, so that the batches behind it can go ahead. Count the
- * hosts that have greeted. */
-static void note_greeting_in_part(const struct client *client, bool is_banner) {
+/* If this transport is the probe, end that, so that the batches behind it can go ahead. */
+static void end_own_probe(const struct client *client) {
     struct probe *probe = &part_of(&client->request)->probe;
     if (probe->transport == client->pid) {
         probe->host = NO_HOST_HASH;
     }
+}
 
+/* Count each host that greets once: at its banner, and not at smtp:ehlo. */
+static void count_greeting(const struct client *client, bool is_banner) {
     struct part *part = part_of(&client->request);
     if (is_banner) {
         part->greetings++;
@@ -358,7 +384,8 @@ void exim_answer_smtp_greeting_event(struct service *service, struct client *cli
         return;
     }
 
-    note_greeting_in_part(client, is_banner);
+    end_own_probe(client);
+    count_greeting(client, is_banner);
     note_greeting_of_attempt(service, client, facts, transport, lease);
     tie_lease_to_tcp_connection(service, lease, client->request.ends);
     count_message_and_answer(service, client, lease);
@@ -368,5 +395,5 @@ void exim_answer_smtp_greeting_event(struct service *service, struct client *cli
 void exim_handle_tcp_close_event(struct service *service, struct process *process) {
     process->exim->transport.step = TRANSPORT_CHOOSING;
     process->exim->transport.pipelines = false;
-    end_leases(service, process);
+    save_count_and_end_leases(service, process);
 }
