@@ -10,6 +10,16 @@
  *
  * A client that counts its waiting mail itself (Haraka) sends totals instead, each of which is one
  * entry of `messages`. backlog_sum_by_class() adds the messages up for a report.
+ *
+ * So there are three kinds of entries. Only the function for a kind may call refresh_entry().
+ *
+ *     kind      written by         is forgotten after
+ *     waiting   record_waiting()   FORGET_S; a former retry keeps its RETRY_S
+ *     retrying  record_retrying()  RETRY_S
+ *     total     record_total()     REPORT_VALID_S in which the client has reported other totals
+ *
+ * service->names_messages is set by any request of Exim, or one that names a message. Until then,
+ * no backlog is known, and neither deferrals nor nameless attempts are recorded.
  */
 #include "tools/adapters/socket/base/backlog.h"
 
@@ -48,21 +58,15 @@ static struct waiting_message {
 
 static struct backlog_class classes[BACKLOG_CLASSES];
 static bool any_has_waited;   /* until then, the pages of `messages` need no memory */
-static int32_t last_report_s; /* the last call of backlog_replace(); 0: none */
+static int32_t last_totals_s; /* the last call of backlog_replace(); 0: none */
 
 static int32_t now_s(void) {
     return (int32_t)(service_clock() / 1000 % INT32_MAX);
 }
 
-/* An entry is one of three kinds: a waiting message, as record_waiting_message() leaves it, a
- * retrying message, or a total of the client. */
-static void mark_as_retrying(struct waiting_message *message) {
-    message->is_retrying = true;
-    message->forget_s = RETRY_S;
-}
-
-static void mark_as_total_of_client(struct waiting_message *message) {
-    message->forget_s = COUNTED_BY_CLIENT;
+/* Does a client count its waiting mail itself? Its grants then do not name single messages. */
+static bool client_sends_totals(void) {
+    return last_totals_s != 0;
 }
 
 static bool is_total_of_client(const struct waiting_message *message) {
@@ -110,10 +114,9 @@ struct backlog_class *backlog_class_of_request(struct service *service,
     return class;
 }
 
-/* Add or refresh the entry of a request's message. */
-static struct waiting_message *record_waiting_message(struct service *service,
-                                                      const struct request *request,
-                                                      uint64_t class_key, uint32_t count) {
+/* Add or refresh the entry of a request's message. The caller completes it for its kind. */
+static struct waiting_message *refresh_entry(struct service *service, const struct request *request,
+                                             uint64_t class_key, uint32_t count) {
     const uint64_t key = key_of_message(request);
     struct waiting_message *message = CACHE_PLACE(messages, key);
     if (message->cached.key != key) {
@@ -141,6 +144,25 @@ static struct waiting_message *record_waiting_message(struct service *service,
     return message;
 }
 
+static void record_waiting(struct service *service, const struct request *request,
+                           uint64_t class_key) {
+    (void)refresh_entry(service, request, class_key, /* count = */ 1);
+}
+
+static void record_retrying(struct service *service, const struct request *request,
+                            uint64_t class_key) {
+    struct waiting_message *message = refresh_entry(service, request, class_key, /* count = */ 1);
+    message->is_retrying = true;
+    message->forget_s = RETRY_S;
+}
+
+static void record_total(struct service *service, const struct request *request,
+                         uint64_t class_key) {
+    const uint32_t message_count = (uint32_t)request->waiters;
+    struct waiting_message *total = refresh_entry(service, request, class_key, message_count);
+    total->forget_s = COUNTED_BY_CLIENT;
+}
+
 static void remove_message(const struct request *request) {
     const uint64_t key = key_of_message(request);
     struct waiting_message *message = CACHE_PLACE(messages, key);
@@ -157,13 +179,13 @@ void backlog_note_message_waiting(struct service *service, const struct request 
     struct backlog_class *class = backlog_class_of_request(service, request);
     if (class != NULL) {
         class->held_at = service_clock();
-        (void)record_waiting_message(service, request, class->cached.key, /* count = */ 1);
+        record_waiting(service, request, class->cached.key);
     }
 }
 
 void backlog_note_retry(struct service *service, const struct request *request,
                         const struct backlog_class *class) {
-    const bool client_counts = last_report_s != 0; /* its grants do not name single messages */
+    const bool client_counts = client_sends_totals();
     if (class == NULL || request->message == NULL) {
         return;
     }
@@ -171,14 +193,13 @@ void backlog_note_retry(struct service *service, const struct request *request,
         return;
     }
 
-    struct waiting_message *message =
-        record_waiting_message(service, request, class->cached.key, /* count = */ 1);
-    mark_as_retrying(message);
+    record_retrying(service, request, class->cached.key);
 }
 
 void backlog_replace(struct service *service, const struct request *request) {
-    last_report_s = now_s();
-    backlog_note_slot_granted(service, request); /* removes the previous total */
+    last_totals_s = now_s();
+    /* The previous total ends like a message that gets its slot. */
+    backlog_note_slot_granted(service, request);
     if (request->message == NULL || request->waiters <= 0) {
         return;
     }
@@ -193,14 +214,11 @@ void backlog_replace(struct service *service, const struct request *request) {
         class_key = class->cached.key;
     }
 
-    const uint32_t message_count = (uint32_t)request->waiters;
-    struct waiting_message *message =
-        record_waiting_message(service, request, class_key, message_count);
-    mark_as_total_of_client(message);
+    record_total(service, request, class_key);
 }
 
 bool backlog_client_is_silent(void) {
-    return last_report_s != 0 && now_s() - last_report_s > SILENT_S;
+    return client_sends_totals() && now_s() - last_totals_s > SILENT_S;
 }
 
 /* The beginning of a warning about a message. It also identifies the warning, to end it. */
@@ -261,7 +279,7 @@ int64_t backlog_stuck_s(const struct service *service) {
 
 static bool is_forgotten(const struct waiting_message *message, int64_t now) {
     if (is_total_of_client(message)) { /* it ages only while the client reports */
-        return last_report_s - message->cached.used_at > REPORT_VALID_S;
+        return last_totals_s - message->cached.used_at > REPORT_VALID_S;
     }
     return now - message->cached.used_at > message->forget_s;
 }

@@ -31,7 +31,7 @@
 #include "tools/adapters/lib/sender_word.h"
 
 enum {
-    BOTH_STAGES = 0, /* as a stage */
+    BOTH_STAGES = 0, /* otherwise, a stage is SLOTSHARE_COUNT_ATTEMPT or SLOTSHARE_COUNT_ACCEPTED */
     KEY_BASE = 16    /* a client has the key of its limits in hexadecimal */
 };
 
@@ -58,9 +58,14 @@ static void drop_quotas(struct limits_view *limits) {
     limits->count = kept;
 }
 
-/* Can the quotas be left until the client has the receiver's answers to its recipients? Only the
- * library's queue gives turns and priority, and it counts all limits at once. So new mail that must
- * wait for a rate limit has its quotas counted in that queue. A retry waits outside of it. */
+/* Can the quotas be left until the client has the receiver's answers to its recipients? That needs
+ * a client that counts in stages, some quota, and one of these:
+ *
+ * - All limits can count the message later, so it need not wait.
+ * - It is a retry, and all quotas have room. A retry waits outside of the library's queue.
+ *
+ * New mail that must wait does so in that queue, because only that gives turns and priority. The
+ * queue counts all limits at once. */
 static bool can_count_quotas_before_data(const struct client *client) {
     const struct request *request = &client->request;
     const struct limits_view *limits = &client->limits;
@@ -83,8 +88,9 @@ static bool can_count_quotas_before_data(const struct client *client) {
     return limits->can_count_later || (request->is_retry && all_have_room);
 }
 
-/* Set client->cost, and adjust client->limits to it. */
-static void set_cost_of_attempt(struct service *service, struct client *client,
+/* Price an attempt in client->cost, and leave in client->limits those that must have room for it.
+ */
+static void set_cost_and_limits(struct service *service, struct client *client,
                                 struct slotshare_connection to) {
     const struct request_hooks *hooks = client->request.hooks;
     if (hooks != NULL && hooks->price != NULL) {
@@ -104,7 +110,7 @@ static void set_cost_of_attempt(struct service *service, struct client *client,
     }
 }
 
-/* Choose for an attempt whose cost and limits set_cost_of_attempt() has settled. */
+/* Choose for an attempt whose cost and limits set_cost_and_limits() has settled. */
 static enum counting choose_for_priced_attempt(const struct client *client) {
     const struct request *request = &client->request;
     const struct limits_view *limits = &client->limits;
@@ -118,6 +124,11 @@ static enum counting choose_for_priced_attempt(const struct client *client) {
         return COUNT_BLOCKED;
     }
     return request->sends ? with_slot : COUNT_LATER;
+}
+
+static bool have_counted_earlier_attempt(const struct limits_view *limits,
+                                         const struct request *request) {
+    return limits->message_key == strtoull(empty_if_null(request->counted), NULL, KEY_BASE);
 }
 
 enum counting choose_when_to_count_message(struct service *service, struct client *client,
@@ -137,11 +148,11 @@ enum counting choose_when_to_count_message(struct service *service, struct clien
         limits->message_key == 0) {
         return COUNT_NOW; /* the limits are unknown, or none is for messages */
     }
-    if (limits->message_key == strtoull(empty_if_null(request->counted), NULL, KEY_BASE)) {
-        return COUNT_NEVER; /* the same limits have counted it at an earlier attempt */
+    if (have_counted_earlier_attempt(limits, request)) {
+        return COUNT_NEVER;
     }
 
-    set_cost_of_attempt(service, client, to);
+    set_cost_and_limits(service, client, to);
     return choose_for_priced_attempt(client);
 }
 
