@@ -14,7 +14,18 @@
  *   SMTPUTF8, or if a status filter makes the refusal permanent. But it defers the message if it
  *   cannot reach its bounce service, so the connection to that service fails, too.
  * - After a few failures, it suspends the destination for all senders. So where limits depend on
- *   senders, the report of a refusal to the queue manager omits the status. */
+ *   senders, the report of a refusal to the queue manager omits the status.
+ *
+ * A delivery has three independent states. Each begins in its first row:
+ *
+ *   state    from          event                                  to
+ *   refusal  open          restrict_to_equal_hosts()              restricted
+ *            restricted    refuse_unequal_host()                  refused
+ *            any           refuse_delivery()                      refused
+ *   turn     not asked     mark_turn_asked()                      unanswered
+ *            unanswered    mark_turn_answered()                   answered
+ *   job      unannounced   announce_once(), before a request      announced
+ *            announced     report_end_to_watcher() sends "done"   unannounced */
 #include <fcntl.h>
 #include <limits.h>
 #include <poll.h>
@@ -57,7 +68,7 @@ static struct delivery {
     enum outcome outcome;      /* the result, as smtp(8) has reported it to the queue manager */
 
     /* The progress with the watcher. */
-    bool is_announced; /* the request "job" has been sent, and "done" has not */
+    bool owes_done; /* "job" has been tried, even if no watcher got it, and "done" has not */
     bool has_requested_turn;
     bool has_waited_long; /* the wait for the turn has taken at least LONG_WAIT_MS */
     bool is_refused;      /* the delivery gets no further connection */
@@ -72,14 +83,70 @@ static struct delivery {
     struct names names; /* the names of the last connection */
 } delivery = {.fd = -1};
 
-static struct queue_manager queue_manager;
+/* These outlast the reset of `delivery`. */
+static struct queue_manager queue_manager; /* its request comes before the queue file is opened */
 static char unanswered_turn[PACKET_BYTES]; /* the request "turn", until it is answered; else "" */
-static char deferral_reason[2 * REASON_BYTES];
+static char deferral_reason[2 * REASON_BYTES]; /* that of the last refusal */
 
-/* `delivery` is reset only when a queue file is opened or closed. Without one, nothing shows where
- * a delivery ends, so no flag may be set that would affect the next one. */
+/* ---- states ---- */
+
 static bool has_queue_file(void) {
     return delivery.fd >= 0;
+}
+
+/* `delivery` is reset when a queue file is opened, and when it is closed. Without one, nothing
+ * shows where a delivery ends, so a flag would carry over to other mail. Any flag that refuses
+ * connections or delays a retry must therefore be set only if this is true. */
+static bool may_remember_history(void) {
+    return has_queue_file();
+}
+
+static void mark_refused(void) {
+    delivery.is_refused = may_remember_history();
+}
+
+static void restrict_to_equal_hosts(void) {
+    delivery.is_restricted |= may_remember_history();
+}
+
+/* Is this an MX host of the same domain and preference as the host of the last connection? */
+static bool is_equal_host(const struct names *names) {
+    return names->preference == delivery.names.preference &&
+           strcasecmp(names->domain, delivery.names.domain) == 0;
+}
+
+/* Refuse a restricted delivery that goes on to another kind of host. Its reason stays the same. */
+static void refuse_unequal_host(const struct names *names) {
+    if (delivery.is_restricted && !is_equal_host(names)) {
+        delivery.is_refused = true;
+    }
+}
+
+static void mark_transaction_begun(void) {
+    delivery.has_had_transaction = may_remember_history();
+    delivery.recipients = 0; /* a further session has only those that are left */
+}
+
+static void note_reply_to_mail(const char *reply) {
+    delivery.was_deferred |= reply[0] == '4' && may_remember_history();
+
+    /* A 5xx after a 4xx can be the "no valid recipients" that answers a pipelined DATA. */
+    delivery.was_rejected |= reply[0] == '5' && !delivery.was_deferred;
+}
+
+static bool turn_is_unanswered(void) {
+    return unanswered_turn[0] != '\0';
+}
+
+/* The request is kept, because a new watcher must get it again. */
+static void mark_turn_asked(const char *domain, const char *hosts) {
+    delivery.has_requested_turn = true;
+    (void)snprintf(unanswered_turn, sizeof unanswered_turn, "turn %s%s", domain, hosts);
+}
+
+static void mark_turn_answered(int64_t waited_ms) {
+    delivery.has_waited_long = waited_ms >= LONG_WAIT_MS;
+    unanswered_turn[0] = '\0';
 }
 
 char *delivery_refusal_reason(void) {
@@ -200,18 +267,34 @@ static void set_deferral_reason(const char *reason, bool retry_early) {
 /* Refuse this connection, and all further ones of the delivery. @return VERDICT_DEFER */
 static enum verdict refuse_delivery(const char *reason, bool retry_early) {
     set_deferral_reason(reason, retry_early);
-    delivery.is_refused = has_queue_file();
+    mark_refused();
     return VERDICT_DEFER;
 }
 
-/* Send a request, after the request "job" if the watcher does not know the delivery yet. Without a
- * queue file, each request counts as a new delivery. @return false: the watcher has ended */
-static bool announce_and_send_request(const char *request) {
-    if (!delivery.is_announced || !has_queue_file()) {
-        delivery.is_announced = true;
+/* Send "job" unless that has been tried. Without a queue file, each request counts as a new
+ * delivery. A failure shows in the request that follows. */
+static void announce_once(void) {
+    if (!delivery.owes_done || !has_queue_file()) {
+        delivery.owes_done = true;
         (void)announce_delivery_to_watcher();
     }
+}
+
+/* @return false: the watcher has ended */
+static bool announce_and_send_request(const char *request) {
+    announce_once();
     return watcher_send_request(NO_ATTACHMENT, "%s", request);
+}
+
+/* Send a request whose answer is awaited later. The first try fails if the watcher has ended, or if
+ * this is the first request of the process. await_answer_with_retry() handles a second failure. */
+static void send_with_reconnect(const char *request) {
+    if (announce_and_send_request(request)) {
+        return;
+    }
+    if (reconnect_and_announce()) {
+        (void)announce_and_send_request(request);
+    }
 }
 
 /* The watcher can send VERDICT_BY_SENDER before its real answer. In that case, record the note, and
@@ -250,14 +333,13 @@ static enum verdict await_answer_with_retry(const char *request, char reason[REA
  * connect() can be refused. */
 static void await_delivery_turn(void) {
     char reason[REASON_BYTES];
-    if (unanswered_turn[0] == '\0') {
+    if (!turn_is_unanswered()) {
         return;
     }
 
     const int64_t began = clock_ms();
     (void)await_answer_with_retry(unanswered_turn, reason);
-    delivery.has_waited_long = clock_ms() - began >= LONG_WAIT_MS;
-    unanswered_turn[0] = '\0';
+    mark_turn_answered(clock_ms() - began);
 }
 
 static enum verdict ask_watcher_with_retry(const char *request, char reason[REASON_BYTES]) {
@@ -266,7 +348,8 @@ static enum verdict ask_watcher_with_retry(const char *request, char reason[REAS
 }
 
 /* Record the watcher's answer in the delivery, with the reason if it is a refusal.
- * @return VERDICT_DEFER for each kind of refusal; otherwise `verdict` */
+ * @return `verdict` if it allows the step. Otherwise VERDICT_DEFER, which to callers means only
+ *         "fail this call": the state of refusal decides about later ones */
 static enum verdict apply_watcher_verdict(enum verdict verdict, const char *reason) {
     switch (verdict) {
     case VERDICT_UNCOUNTED:
@@ -279,7 +362,7 @@ static enum verdict apply_watcher_verdict(enum verdict verdict, const char *reas
         }
         return verdict;
     case VERDICT_EQUAL_HOST:
-        delivery.is_restricted |= has_queue_file();
+        restrict_to_equal_hosts();
         set_deferral_reason(reason, /* retry_early = */ true);
         return VERDICT_DEFER;
     case VERDICT_NOT_THIS:
@@ -319,11 +402,11 @@ void delivery_on_file_open(int fd, const char *path) {
 
 static void report_end_to_watcher(void) {
     await_delivery_turn();
-    if (delivery.is_announced) {
+    if (delivery.owes_done) {
         const enum outcome outcome = delivery.is_refused ? OUTCOME_REFUSED : delivery.outcome;
         (void)watcher_send_request(NO_ATTACHMENT, "done %s", outcome_name(outcome));
     }
-    delivery.is_announced = false;
+    delivery.owes_done = false;
 }
 
 void delivery_on_lookup(const char *name) {
@@ -332,7 +415,8 @@ void delivery_on_lookup(const char *name) {
     }
 }
 
-/* Report a delivery that has failed before it had anything to ask the watcher. */
+/* Report a delivery that has failed before it had anything to ask the watcher. "job" and "done"
+ * leave together, so the delivery stays unannounced. */
 static void report_failed_lookup_to_watcher(void) {
     if (delivery.next_hop[0] == '\0') {
         return;
@@ -356,16 +440,8 @@ void delivery_request_turn(const char *domain, const char *hosts) {
         return;
     }
 
-    delivery.has_requested_turn = true;
-    (void)snprintf(unanswered_turn, sizeof unanswered_turn, "turn %s%s", domain, hosts);
-    if (announce_and_send_request(unanswered_turn)) {
-        return;
-    }
-
-    /* The watcher has ended, or this is the first request of the process. */
-    if (reconnect_and_announce()) {
-        (void)announce_and_send_request(unanswered_turn);
-    }
+    mark_turn_asked(domain, hosts);
+    send_with_reconnect(unanswered_turn);
 }
 
 void delivery_after_read(int fd, const char *data, size_t size) {
@@ -378,7 +454,7 @@ void delivery_after_read(int fd, const char *data, size_t size) {
 static void note_report_to_queue_manager(int fd, const char *data, size_t size) {
     delivery.outcome = queue_manager_on_write(&queue_manager, fd, data, size);
 
-    if (delivery.outcome == OUTCOME_FAILED && !delivery.is_announced) {
+    if (delivery.outcome == OUTCOME_FAILED && !delivery.owes_done) {
         report_failed_lookup_to_watcher();
     } else if (delivery.outcome != OUTCOME_UNKNOWN) {
         report_end_to_watcher(); /* smtp(8) now waits for the queue manager, which can hang */
@@ -391,7 +467,7 @@ void delivery_before_write(int fd, const char *data, size_t size) {
     if (delivery.outcome == OUTCOME_UNKNOWN) {
         note_report_to_queue_manager(fd, data, size);
     }
-    if (unanswered_turn[0] == '\0') {
+    if (!turn_is_unanswered()) {
         return;
     }
 
@@ -410,12 +486,6 @@ ssize_t delivery_write_refusal_to_qmgr(int fd, const char *data, size_t size) {
     return queue_manager_write_without_status(&queue_manager, fd, data, size);
 }
 
-/* Is this an MX host of the same domain and preference as the host of the last connection? */
-static bool is_equal_host(const struct names *names) {
-    return names->preference == delivery.names.preference &&
-           strcasecmp(names->domain, delivery.names.domain) == 0;
-}
-
 enum verdict delivery_ask_to_connect(int fd, const struct sockaddr *to) {
     char request[PACKET_BYTES];
     char reason[REASON_BYTES];
@@ -428,9 +498,7 @@ enum verdict delivery_ask_to_connect(int fd, const struct sockaddr *to) {
 
     await_delivery_turn();
     delivery.was_rejected = false;
-    if (delivery.is_restricted && !is_equal_host(&names)) {
-        delivery.is_refused = true;
-    }
+    refuse_unequal_host(&names);
     if (delivery.is_refused) {
         return VERDICT_DEFER;
     }
@@ -490,7 +558,7 @@ enum verdict delivery_ask_to_reuse_connection(int fd) {
     }
     if (verdict == VERDICT_GO || verdict == VERDICT_GO_RATED) {
         if (!store_names_of_reused_connection(answer)) {
-            return VERDICT_DEFER;
+            return VERDICT_DEFER; /* needs no reason: Postfix drops a cached socket silently */
         }
     }
     return apply_watcher_verdict(verdict, answer);
@@ -504,8 +572,7 @@ enum verdict delivery_ask_to_send(unsigned recipients, enum stage stage, bool is
     char request[sizeof "send 4294967295 accepted"]; /* the longest one */
     char reason[REASON_BYTES];
 
-    delivery.has_had_transaction = has_queue_file();
-    delivery.recipients = 0; /* a further session has only those that are left */
+    mark_transaction_begun();
     (void)snprintf(request, sizeof request, "send %u %s", recipients, stage_name(stage));
 
     const enum verdict verdict = consume_sender_note(watcher_ask(request, reason), reason);
@@ -528,10 +595,7 @@ void delivery_pause_for_next_delivery(void) {
 
 void delivery_report_smtp_reply(const char *reply, bool is_for_mail) {
     if (is_for_mail) {
-        delivery.was_deferred |= reply[0] == '4' && has_queue_file();
-
-        /* A 5xx after a 4xx can be the "no valid recipients" that answers a pipelined DATA. */
-        delivery.was_rejected |= reply[0] == '5' && !delivery.was_deferred;
+        note_reply_to_mail(reply);
     }
     (void)watcher_send_request(NO_ATTACHMENT, "reply %s", reply);
 }

@@ -11,7 +11,21 @@
  * - with connect();
  * - with EHLO on another socket, after smtp(8) has passed the connection to tlsproxy(8);
  * - with RSET on a socket from the connection cache (see smtp_rset_timeout in postconf(5)). If that
- *   write fails, Postfix drops the socket silently, and connects. */
+ *   write fails, Postfix drops the socket silently, and connects.
+ *
+ *   state      event                              request            next state
+ *   any        connect() gets a slot              "tie"              limited
+ *   no socket  RSET or MAIL FROM                  "reuse"            limited, uncounted or refused
+ *   any        EHLO, with a hand-over of a slot   "alias COOKIE"     limited
+ *              EHLO, with that of a refusal                          refused
+ *              EHLO, without a hand-over                             uncounted
+ *   limited    the watcher refuses a message                         refused
+ *              close(), perhaps for tlsproxy      "alias 0", "left"  no socket
+ *              any other close()                  "left"             no socket
+ *   refused    close()                            "left"             no socket
+ *   uncounted  close()                                               no socket
+ *
+ * The *hand-over* lets the session on the socket to tlsproxy inherit the verdict of connect(). */
 #include <errno.h>
 #include <string.h>
 
@@ -25,9 +39,9 @@ enum { HANDSHAKE_WRITES = 6 };
 
 static struct session {
     int fd;                      /* the socket to the receiver; -1: none */
-    enum verdict verdict;        /* the watcher's answer; with VERDICT_DEFER, each write fails */
+    enum verdict verdict;        /* encodes the state; read it through the predicates below */
     bool is_used;                /* Postfix has read or written, so it was established */
-    bool may_move_to_proxy;      /* the session can go on through a socket to tlsproxy */
+    bool offers_hand_over;       /* the next EHLO on another socket inherits `verdict` */
     bool is_encrypted;           /* the socket carries TLS records */
     unsigned tls_writes;         /* writes of TLS records before the shim has seen MAIL FROM */
     bool has_seen_ssl_write;     /* the shim sees the plain text of this TLS session */
@@ -36,14 +50,10 @@ static struct session {
     struct dialogue dialogue;
 } session = {.fd = -1};
 
-/* Fail all further writes. The session is no longer followed, so its socket is never kept idle or
- * passed to tlsproxy. A slot that it has stays held, and its end is still reported with "left". */
-static void refuse_session(void) {
-    session.verdict = VERDICT_DEFER;
-}
+/* ---- states ---- */
 
-static bool session_is_refused(void) {
-    return session.verdict == VERDICT_DEFER;
+static bool has_socket(void) {
+    return session.fd >= 0;
 }
 
 /* Does the session have a slot and no refusal, so that the watcher wants to know what happens? */
@@ -51,22 +61,54 @@ static bool session_is_limited(void) {
     return session.verdict == VERDICT_GO || session.verdict == VERDICT_GO_RATED;
 }
 
-/* The *hand-over* to tlsproxy: `verdict` and `may_move_to_proxy` outlast the close() of a session,
- * and the next EHLO on another socket inherits the verdict. session_connect() allows that, and
- * these three functions restrict and use it. */
+/* Is it limited, and does a rate limit apply to its messages? */
+static bool session_is_rated(void) {
+    return session.verdict == VERDICT_GO_RATED;
+}
+
+/* Must each write fail? The session has a slot if a message was refused, but need not have one if
+ * its reuse was. Only the watcher knows which. */
+static bool session_is_refused(void) {
+    return session.verdict == VERDICT_DEFER;
+}
+
+static bool session_is_uncounted(void) {
+    return session.verdict == VERDICT_UNCOUNTED;
+}
+
+/* ---- transitions ---- */
+
+/* Use up the hand-over, if there is one. */
+static void begin_proxied_session(int fd) {
+    const enum verdict verdict = session.offers_hand_over ? session.verdict : VERDICT_UNCOUNTED;
+
+    session = (struct session){.fd = fd, .verdict = verdict};
+    if (session_is_limited()) {
+        (void)watcher_send_request(NO_ATTACHMENT, "alias %llu", socket_cookie(fd));
+    }
+}
+
+/* The session is no longer followed, so its socket is never kept idle or passed to tlsproxy. A slot
+ * that it has stays held. */
+static void refuse_session(void) {
+    session.verdict = VERDICT_DEFER;
+}
 
 static void cancel_hand_over(void) {
-    session.may_move_to_proxy = false;
+    session.offers_hand_over = false;
 }
 
 /* smtp(8) passes a connection on only in the middle of a session, before any mail. */
 static void restrict_hand_over_at_close(enum ending ending) {
-    session.may_move_to_proxy &= ending == ENDING_OTHER && !session.dialogue.has_mail;
+    session.offers_hand_over &= ending == ENDING_OTHER && !session.dialogue.has_mail;
 }
 
-static enum verdict handed_over_verdict(void) {
-    return session.may_move_to_proxy ? session.verdict : VERDICT_UNCOUNTED;
+/* `verdict` and `offers_hand_over` remain as the hand-over. A new session resets all fields. */
+static void forget_socket(void) {
+    session.fd = -1;
 }
+
+/* ---- the calls of smtp(8) ---- */
 
 /* Report both ends of the connection, so that the watcher can ask the kernel about its state. */
 static void report_socket_endpoints(int fd, const struct sockaddr *to) {
@@ -94,9 +136,9 @@ int session_connect(int fd, const struct sockaddr *to, socklen_t length) {
     const int saved_errno = errno;
 
     if (verdict != VERDICT_UNCOUNTED) {
-        session = (struct session){.fd = fd, .verdict = verdict, .may_move_to_proxy = true};
+        session = (struct session){.fd = fd, .verdict = verdict, .offers_hand_over = true};
         report_socket_endpoints(fd, to);
-    } else if (session.fd < 0) { /* during a session, this would be the server of a lookup table */
+    } else if (!has_socket()) { /* during a session, this would be the server of a lookup table */
         cancel_hand_over();
     }
 
@@ -108,21 +150,19 @@ static bool starts_with(const char *data, size_t size, const char *text) {
     return size >= strlen(text) && memcmp(data, text, strlen(text)) == 0;
 }
 
+static bool is_greeting(const char *data, size_t size) {
+    return starts_with(data, size, "EHLO ") || starts_with(data, size, "HELO ");
+}
+
+static bool is_first_command_of_reuse(const char *data, size_t size) {
+    return starts_with(data, size, "RSET\r\n") || starts_with(data, size, "MAIL FROM:");
+}
+
 /* Begin a session if this write to another descriptor is its first command. */
 static void detect_session_on_new_fd(int fd, const char *data, size_t size) {
-    /* The session goes on through tlsproxy, with the slot that its connect() has got. */
-    if (starts_with(data, size, "EHLO ") || starts_with(data, size, "HELO ")) {
-        const enum verdict verdict = handed_over_verdict();
-        session = (struct session){.fd = fd, .verdict = verdict};
-        if (session_is_limited()) {
-            (void)watcher_send_request(NO_ATTACHMENT, "alias %llu", socket_cookie(fd));
-        }
-        return;
-    }
-
-    /* The socket comes from the connection cache. */
-    if (session.fd < 0 &&
-        (starts_with(data, size, "RSET\r\n") || starts_with(data, size, "MAIL FROM:"))) {
+    if (is_greeting(data, size)) {
+        begin_proxied_session(fd);
+    } else if (!has_socket() && is_first_command_of_reuse(data, size)) {
         session = (struct session){.fd = fd, .verdict = delivery_ask_to_reuse_connection(fd)};
     }
 }
@@ -146,8 +186,8 @@ static void count_attempt(const char *commands, size_t size) {
      * out in between. */
     const unsigned announced = delivery_uncounted_recipients();
     session.counted_recipients = MAX(announced, recipients);
-    const enum verdict verdict = delivery_ask_to_send(session.counted_recipients, STAGE_ATTEMPT,
-                                                      session.verdict == VERDICT_GO_RATED);
+    const enum verdict verdict =
+        delivery_ask_to_send(session.counted_recipients, STAGE_ATTEMPT, session_is_rated());
 
     session.must_count_accepted |= verdict == VERDICT_GO_TO_CONTENT;
     if (verdict == VERDICT_DEFER) {
@@ -164,8 +204,7 @@ static void count_accepted_recipients(void) {
     }
 
     session.must_count_accepted = false;
-    const bool is_rated = session.verdict == VERDICT_GO_RATED;
-    if (delivery_ask_to_send(accepted, STAGE_ACCEPTED, is_rated) == VERDICT_DEFER) {
+    if (delivery_ask_to_send(accepted, STAGE_ACCEPTED, session_is_rated()) == VERDICT_DEFER) {
         refuse_session();
         /* After a failed write of content, Postfix would wait minutes for an early reply. */
         (void)shutdown(session.fd, SHUT_RD);
@@ -247,8 +286,10 @@ static enum ending classify_session_end(bool is_connected) {
     return is_idle ? ENDING_IDLE : ENDING_OTHER;
 }
 
+/* Should the watcher get a copy of the TCP socket, in case tlsproxy takes that over? This is
+ * stricter than `offers_hand_over`, and does not affect what the next EHLO inherits. */
 static bool may_be_passed_to_proxy(void) {
-    if (!session.may_move_to_proxy || !session_is_limited() || session.is_encrypted) {
+    if (!session.offers_hand_over || !session_is_limited() || session.is_encrypted) {
         return false;
     }
 
@@ -257,9 +298,24 @@ static bool may_be_passed_to_proxy(void) {
     return !session.dialogue.may_begin_mail && session.dialogue.unanswered == 0;
 }
 
+static bool is_orderly(enum ending ending) {
+    return ending == ENDING_QUIT || ending == ENDING_IDLE;
+}
+
 /* After an orderly end, the watcher gets a copy of the socket. Postfix closes without reading the
  * reply to QUIT, so the kernel would reset the connection and forget it, while the receiver still
  * counts it. With the copy, the watcher sees the receiver's FIN, and can end an idle connection. */
+static void report_session_end(int fd, enum ending ending) {
+    if (may_be_passed_to_proxy()) {
+        (void)watcher_send_request(fd, "alias 0"); /* 0: the socket to tlsproxy is not known yet */
+    }
+
+    if (!session_is_uncounted()) {
+        const int attached = is_orderly(ending) ? fd : NO_ATTACHMENT;
+        (void)watcher_send_request(attached, "left %s", session_ending_name(ending));
+    }
+}
+
 bool session_before_close(int fd) {
     struct sockaddr_storage peer;
     if (fd != session.fd) {
@@ -271,16 +327,7 @@ bool session_before_close(int fd) {
     const enum ending ending = classify_session_end(is_connected);
 
     restrict_hand_over_at_close(ending);
-    if (may_be_passed_to_proxy()) {
-        (void)watcher_send_request(fd, "alias 0"); /* 0: the socket to tlsproxy is not known yet */
-    }
-
-    const bool is_orderly = ending == ENDING_QUIT || ending == ENDING_IDLE;
-    if (session.verdict != VERDICT_UNCOUNTED) {
-        const int attached = is_orderly ? fd : NO_ATTACHMENT;
-        (void)watcher_send_request(attached, "left %s", session_ending_name(ending));
-    }
-
-    session.fd = -1;
-    return is_orderly && session_is_limited();
+    report_session_end(fd, ending);
+    forget_socket();
+    return is_orderly(ending) && session_is_limited();
 }
