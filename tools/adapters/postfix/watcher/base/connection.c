@@ -22,7 +22,11 @@
  *   LINGERING     the receiver has had time to notice   the slot is released
  *
  * connection_assign_to_job() leads back to BUSY: for a reuse, and when the session goes on through
- * tlsproxy. `use` is the coarser view that other files have. */
+ * tlsproxy. Until then, during tlsproxy's handshake, the connection is POLLED, but keeps its TCP
+ * copy (may_be_in_handshake()).
+ *
+ * The phase is not stored: phase_of() derives it from `use`, `copy`, `proxy_cookie` and
+ * `closed_at`. `use` is the coarser view that other files have. */
 #include <errno.h>
 #include <netinet/tcp.h>
 #include <stdio.h>
@@ -76,19 +80,44 @@ static bool leads_to_proxy(const struct connection *connection) {
     return connection->proxy_cookie != 0;
 }
 
+static bool has_tcp_copy(const struct connection *connection) {
+    return connection->tcp_copy >= 0;
+}
+
+static bool is_busy(const struct connection *connection) {
+    return connection->use == USE_BUSY;
+}
+
+static bool is_idle(const struct connection *connection) {
+    return connection->use == USE_IDLE;
+}
+
+static bool is_ending(const struct connection *connection) {
+    return connection->use == USE_ENDING;
+}
+
+static bool was_found_closed(const struct connection *connection) {
+    return connection->closed_at != 0;
+}
+
+static bool has_enforced_limit(const struct connection *connection) {
+    return connection->route.limits.count > 0;
+}
+
 static enum phase phase_of(const struct connection *connection) {
-    if (connection->use == USE_BUSY) {
+    if (is_busy(connection)) {
         return PHASE_BUSY;
     }
     if (!has_copy(connection)) {
-        return connection->closed_at == 0 ? PHASE_POLLED : PHASE_LINGERING;
+        return was_found_closed(connection) ? PHASE_LINGERING : PHASE_POLLED;
     }
-    if (connection->use != USE_ENDING) {
+    if (!is_ending(connection)) {
         return PHASE_IDLE;
     }
     return leads_to_proxy(connection) ? PHASE_AWAITS_PROXY : PHASE_AWAITS_FIN;
 }
 
+/* This keeps `half_closed_at` and `receiver_has_ended`, which only the polls read. */
 static void enter_busy(struct connection *connection, struct job *job) {
     events_close(&connection->copy);
     connection->use = USE_BUSY;
@@ -97,7 +126,8 @@ static void enter_busy(struct connection *connection, struct job *job) {
     connection->closed_at = 0;
 }
 
-/* Leave PHASE_BUSY. adopt_copy() can then spare the connection the polling. */
+/* Each way out of PHASE_BUSY begins here, and so starts the clocks. With a copy, adopt_copy() goes
+ * on to another phase at once. */
 static void enter_polled(struct connection *connection, enum ending ending) {
     connection->use = ending == ENDING_QUIT ? USE_ENDING : USE_LOOSE;
     connection->poll_at = now;
@@ -131,9 +161,27 @@ static void release_connection(struct connection *connection) {
  * tlsproxy close the last descriptor of the TCP socket: the reply to QUIT would then reset the
  * connection, and hide the receiver's FIN. */
 static void shut_down_copy(const struct connection *connection) {
-    if (!leads_to_proxy(connection) || connection->tcp_copy >= 0) {
+    if (!leads_to_proxy(connection) || has_tcp_copy(connection)) {
         (void)shutdown(connection->copy, SHUT_WR);
     }
+}
+
+static void enter_idle(struct connection *connection, int copy) {
+    connection->copy = copy;
+    connection->use = USE_IDLE;
+}
+
+/* These two enter PHASE_AWAITS_PROXY, or PHASE_AWAITS_FIN if there is no proxy. */
+static void enter_awaiting_from_busy(struct connection *connection, int copy) {
+    connection->copy = copy;
+    connection->use = USE_ENDING;
+    shut_down_copy(connection);
+}
+
+static void enter_awaiting_from_idle(struct connection *connection) {
+    shut_down_copy(connection);
+    stop_taking_mail(connection);
+    connection->wait_began_at = now;
 }
 
 /* Let the TCP socket take the place of the closed socket to tlsproxy, whose cookie goes with it. */
@@ -149,7 +197,7 @@ static void enter_awaits_fin_after_proxy(struct connection *connection) {
  * @return false: the watcher has no copy of that, so the connection is polled from now on */
 static bool switch_to_tcp_copy(struct connection *connection) {
     events_close(&connection->copy);
-    if (connection->tcp_copy < 0 ||
+    if (!has_tcp_copy(connection) ||
         !events_add(connection->tcp_copy, EPOLLRDHUP, &connection->source)) {
         return false;
     }
@@ -158,22 +206,31 @@ static bool switch_to_tcp_copy(struct connection *connection) {
     return true;
 }
 
-/* The other end of the copy has closed. If that is the receiver, the connection is over. If it
- * is tlsproxy, the receiver may still have the connection. */
-static void on_copy_hangup(struct event_source *source) {
-    struct connection *connection = (struct connection *)source;
-    if (!leads_to_proxy(connection)) {
-        release_connection(connection);
-        return;
-    }
-
+/* tlsproxy has closed in PHASE_IDLE or PHASE_AWAITS_PROXY, but the receiver may still have the
+ * connection. Enter PHASE_AWAITS_FIN, or PHASE_POLLED without a TCP copy. */
+static void on_proxy_closed(struct connection *connection) {
     if (!switch_to_tcp_copy(connection)) {
         /* If no end was under way, tlsproxy may have been killed, which says nothing of the
          * receiver. */
-        connection->receiver_has_ended = connection->use == USE_ENDING;
+        connection->receiver_has_ended = is_ending(connection);
     }
     stop_taking_mail(connection);
     connection->poll_at = now;
+}
+
+/* tlsproxy has not closed within PHASE_AWAITS_PROXY. The next phase is as in on_proxy_closed(), but
+ * nothing is known of the receiver. `poll_at` is still that of enter_polled(), so a poll is due. */
+static void on_proxy_timeout(struct connection *connection) {
+    (void)switch_to_tcp_copy(connection);
+}
+
+static void on_copy_hangup(struct event_source *source) {
+    struct connection *connection = (struct connection *)source;
+    if (leads_to_proxy(connection)) {
+        on_proxy_closed(connection);
+    } else {
+        release_connection(connection); /* the receiver has closed */
+    }
 }
 
 /* ---- what smtp(8) and the scheduler do with a connection ---- */
@@ -259,23 +316,23 @@ void connection_assign_to_job(struct connection *connection, struct job *job) {
  * @return false: the connection has not taken the copy */
 static bool adopt_copy(struct connection *connection, enum ending ending, int copy) {
     /* Without an enforced limit, the connection ends exactly as Postfix ends it. */
-    if (copy < 0 || connection->route.limits.count == 0) {
+    if (copy < 0 || !has_enforced_limit(connection)) {
         return false;
     }
     if (!events_add(copy, EPOLLRDHUP, &connection->source)) {
         return false;
     }
 
-    connection->copy = copy;
-    connection->use = ending == ENDING_IDLE ? USE_IDLE : USE_ENDING;
-    if (connection->use == USE_ENDING) {
-        shut_down_copy(connection);
+    if (ending == ENDING_IDLE) {
+        enter_idle(connection, copy);
+    } else {
+        enter_awaiting_from_busy(connection, copy);
     }
     return true;
 }
 
 void connection_on_smtp_client_close(struct connection *connection, enum ending ending, int copy) {
-    if (connection->use == USE_BUSY) {
+    if (is_busy(connection)) {
         enter_polled(connection, ending);
         /* Only a session that has broken off can leave a message under way. */
         connection->in_transaction &= ending == ENDING_OTHER;
@@ -295,14 +352,12 @@ void connection_on_smtp_client_close(struct connection *connection, enum ending 
  * because each use of a cached connection begins with "reuse", which is refused from now on. */
 void connection_send_quit(struct connection *connection) {
     static const char quit[] = "QUIT\r\n";
-    if (connection->use != USE_IDLE) {
+    if (!is_idle(connection)) {
         return;
     }
 
     (void)send(connection->copy, quit, strlen(quit), MSG_DONTWAIT | MSG_NOSIGNAL);
-    shut_down_copy(connection);
-    stop_taking_mail(connection);
-    connection->wait_began_at = now;
+    enter_awaiting_from_idle(connection);
 }
 
 /* ---- polling ---- */
@@ -310,7 +365,7 @@ void connection_send_quit(struct connection *connection) {
 /* Is the TCP handshake of this connection still to be completed?
  * @param is_new  the connection has had its slot only briefly */
 static bool awaits_answer(const struct connection *connection, bool is_new) {
-    if (connection->use != USE_BUSY || connection->in_transaction) {
+    if (!is_busy(connection) || connection->in_transaction) {
         return false;
     }
 
@@ -393,8 +448,8 @@ static int64_t poll_linger_ms(struct connection *connection) {
 }
 
 static void plan_next_poll(struct connection *connection, int64_t waited_ms) {
-    const bool has_limits = connection->route.limits.count > 0;
-    const int64_t pause_ms = has_limits ? waited_ms / POLL_DIVISOR : POLL_MAX_MS;
+    const int64_t pause_ms =
+        has_enforced_limit(connection) ? waited_ms / POLL_DIVISOR : POLL_MAX_MS;
     connection->poll_at = now + MIN(MAX(pause_ms, POLL_MIN_MS), POLL_MAX_MS);
 }
 
@@ -409,7 +464,7 @@ static bool poll_if_due(struct connection *connection, int64_t waited_ms) {
     if (linger_ms < 0) { /* STILL_OPEN */
         return false;
     }
-    if (connection->closed_at == 0) {
+    if (!was_found_closed(connection)) {
         enter_lingering(connection);
     }
     return now - connection->closed_at >= linger_ms;
@@ -420,7 +475,7 @@ static bool poll_if_due(struct connection *connection, int64_t waited_ms) {
 static bool advance_ending(struct connection *connection) {
     const int64_t waited_ms = now - connection->wait_began_at;
 
-    if (connection->use == USE_IDLE && waited_ms >= settings->kept_ms) {
+    if (is_idle(connection) && waited_ms >= settings->kept_ms) {
         /* Postfix drops it now, but the copy would keep it open. */
         connection_send_quit(connection);
         return false;
@@ -429,7 +484,7 @@ static bool advance_ending(struct connection *connection) {
     switch (phase_of(connection)) {
     case PHASE_AWAITS_PROXY:
         if (waited_ms >= PROXY_QUIT_MS) {
-            (void)switch_to_tcp_copy(connection);
+            on_proxy_timeout(connection);
         }
         return false;
 
@@ -458,10 +513,10 @@ static bool may_be_in_handshake(const struct connection *connection) {
 /* The copy of the TCP socket keeps the connection open, so it may last only while the watcher would
  * notice that tlsproxy closes. */
 static bool may_keep_tcp_copy(const struct connection *connection) {
-    if (connection->route.limits.count == 0) {
+    if (!has_enforced_limit(connection)) {
         return false;
     }
-    return connection->use == USE_BUSY || has_copy(connection) || may_be_in_handshake(connection);
+    return is_busy(connection) || has_copy(connection) || may_be_in_handshake(connection);
 }
 
 bool connections_sweep(void) {
@@ -477,7 +532,7 @@ bool connections_sweep(void) {
         }
         if (advance_ending(connection)) {
             release_connection(connection);
-        } else if (connection->use != USE_BUSY && connection->route.limits.count > 0) {
+        } else if (!is_busy(connection) && has_enforced_limit(connection)) {
             is_urgent = true;
         }
     }
