@@ -393,17 +393,22 @@ static uint64_t key_of_route_names(const struct deferral *deferral) {
     return table_key(table_key(origin, deferral->domain), deferral->host);
 }
 
-/* Note that the listing shows mail on the route of this deferral. A snapshot for each message would
- * double the cost of a listing, so only the first one of each route is used to update
- * `listed_routes`, the backlog, `learned` and the class.
- * @return the route's class; NULL: it has no limits, or there is no room for a class */
-static struct mail_class *learn_route_once_per_listing(const struct deferral *deferral) {
-    const uint64_t key = key_of_route_names(deferral);
-    const struct known_class *known = table_find(&listed_routes, key);
-    if (known != NULL) {
-        return find_class(known->class_key);
-    }
+static bool has_mail_in_this_listing(const struct mail_class *class) {
+    return class->being_listed.messages != 0;
+}
 
+/* A pace or a failing next hop holds only some routes of a class. The class takes the first route
+ * of each listing, and then further ones until it has one whose mail is held. */
+static void choose_route_of_class(struct mail_class *class, const struct route *route) {
+    if (!has_mail_in_this_listing(class) || backlog_find_hold(&class->route).at == 0) {
+        class->route = *route;
+    }
+}
+
+/* Take the snapshot of a route that this listing shows for the first time, and pass it on to all
+ * that depend on it. Call this before the deferral is counted.
+ * @return the route's class; NULL: it has no limits, or there is no room for a class */
+static struct mail_class *register_listed_route(const struct deferral *deferral, uint64_t key) {
     struct route route;
     route_init_and_read_limits(&route, deferral->service, deferral->sender, deferral->domain,
                                deferral->host, /* recipients = */ 1);
@@ -418,16 +423,21 @@ static struct mail_class *learn_route_once_per_listing(const struct deferral *de
     }
 
     /* The first message of a class shows where untried mail with the same domains will go. */
-    if (class->being_listed.messages == 0) {
+    if (!has_mail_in_this_listing(class)) {
         learn_class_from_current_message(&route);
     }
-
-    /* A pace or a failing next hop holds only some routes of a class. The class takes the first
-     * route of each listing, and then further ones until it has one whose mail is held. */
-    if (class->being_listed.messages == 0 || backlog_find_hold(&class->route).at == 0) {
-        class->route = route;
-    }
+    choose_route_of_class(class, &route);
     return class;
+}
+
+/* A snapshot for each message would double the cost of a listing, so each route gets only one. */
+static struct mail_class *learn_route_once_per_listing(const struct deferral *deferral) {
+    const uint64_t key = key_of_route_names(deferral);
+    const struct known_class *known = table_find(&listed_routes, key);
+    if (known != NULL) {
+        return find_class(known->class_key);
+    }
+    return register_listed_route(deferral, key);
 }
 
 void census_note_deferral(const struct deferral *deferral) {

@@ -23,14 +23,16 @@ struct tally {
 };
 
 struct mail_class {
-    struct keyed keyed;  /**< by the limits of its route when the class was made */
-    struct route route;  /**< one with this class's limits; if possible, one whose mail is held */
-    struct tally queued; /**< its mail in the last listing, even one that has failed */
-    struct tally being_listed; /**< its mail in the present listing, so far */
-    struct tally deferred;     /**< the part of `queued` that names its route, and so its sender */
-    struct tally retrying;     /**< mail under a limit for senders that receivers have deferred */
-    uint64_t holding_id;       /**< limits_holding_id() at the last report */
-    int64_t listed_messages;   /**< the number of its messages in the last listing */
+    struct keyed keyed; /**< by the limits of its route when the class was made */
+    struct route route; /**< one with this class's limits; if possible, one whose mail is held */
+    /** An estimate of its mail: that of the last listing, even a failed one; see `is_draining`. */
+    struct tally queued;
+    /** Its mail in the present listing, so far. Guessed mail is added only at the end. */
+    struct tally being_listed;
+    struct tally deferred;   /**< the part of `queued` that names its route, and so its sender */
+    struct tally retrying;   /**< mail under a limit for senders that receivers have deferred */
+    uint64_t holding_id;     /**< limits_holding_id() at the last report */
+    int64_t listed_messages; /**< the number of its messages in the last listing */
     /** The last listing had no more messages than the one before, so `queued` is reduced as mail
      * is sent. */
     bool is_draining;
