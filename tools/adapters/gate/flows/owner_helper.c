@@ -104,13 +104,16 @@ static bool process_tree_has_socket(const struct question *question) {
 }
 
 struct sibling_search {
-    int sockets_left; /* a bound for the search, so that a million sockets do not stall the gate */
-    int best_index;   /* index into `others`; SIBLINGS_MAX: none */
+    int socket_budget; /* for all processes together, so that a million sockets do not stall the
+                          gate */
+    int best_index;    /* index into `others`; SIBLINGS_MAX: none */
 };
 
 /* Return whether this process has the socket of the question. Set `search->best_index` to the
  * lowest index in `question->others` of a socket that it has. Each socket that is read costs one of
- * `search->sockets_left`. */
+ * `search->socket_budget`. If that runs out, both results cover only the sockets read so far, and
+ * all later processes count as having none. Each call overwrites `best_index`, so the caller must
+ * stop at the first process that has the socket. */
 static bool search_process_for_socket(pid_t pid, const struct question *question,
                                       struct sibling_search *search) {
     DIR *files = open_proc_fd_directory(pid);
@@ -125,7 +128,7 @@ static bool search_process_for_socket(pid_t pid, const struct question *question
 
     const bool may_own =
         fstat(dirfd(files), &process) == 0 && may_own_socket(process.st_uid, question);
-    while (may_own && search->sockets_left-- > 0 && next_socket_of_process(files, &inode) >= 0) {
+    while (may_own && search->socket_budget-- > 0 && next_socket_of_process(files, &inode) >= 0) {
         found = found || inode == question->inode;
 
         /* Only an index below the best one so far matters. A match becomes the new bound, which
@@ -143,19 +146,20 @@ static bool search_process_for_socket(pid_t pid, const struct question *question
  * to its end in any case, because it frees the entries. */
 static int find_socket_of_same_process(const struct question *question) {
     enum { SOCKETS_MAX = 50000 };
-    static pid_t last_pid;
-    struct sibling_search search = {.sockets_left = SOCKETS_MAX};
+    static pid_t last_found_pid; /* at first 0, which /proc does not have */
+    struct sibling_search search = {.socket_budget = SOCKETS_MAX};
     struct dirent **entries = NULL;
 
-    bool found = search_process_for_socket(last_pid, question, &search);
+    bool found = search_process_for_socket(last_found_pid, question, &search);
 
-    /* `i` counts down from the number of entries in /proc. The loop does not run if `last_pid` had
-     * the socket, or if scandir() returns -1. Entries that are no processes give a pid of 0. */
+    /* `i` counts down from the number of entries in /proc. The loop does not run if
+     * `last_found_pid` had the socket, or if scandir() returns -1. Entries that are no processes
+     * give a pid of 0. */
     for (int i = found ? 0 : scandir("/proc", &entries, NULL, versionsort); i-- > 0;) {
         const pid_t pid = (pid_t)strtol(entries[i]->d_name, NULL, 10);
         if (!found && pid > 0 && search_process_for_socket(pid, question, &search)) {
             found = true;
-            last_pid = pid;
+            last_found_pid = pid;
         }
         free(entries[i]);
     }
@@ -177,6 +181,8 @@ bool owner_helper_start(int gate) {
     keeper_close_other_descriptors(&gate, 1);
 
     while (read(gate, &question, sizeof question) == sizeof question) {
+        _Static_assert(HAS_SOCKET == true,
+                       "process_tree_has_socket() returns the answer as a bool");
         const int answer = question.pid != ASK_FOR_SIBLING ? process_tree_has_socket(&question)
                                                            : find_socket_of_same_process(&question);
         (void)send(gate, &answer, sizeof answer, MSG_NOSIGNAL);
