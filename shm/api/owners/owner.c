@@ -5,12 +5,22 @@
  *
  * Each thread that acquires slots has an owner record in the segment. The first record of a
  * process is its leader, and the others name that one. Record 0 is never used, so 0 means none.
- * The process shows that it is alive by a lock on its leader's byte of the lock file, or by its
- * pid if it cannot open that file (liveness.h).
+ *
+ * A process shows that it is alive in one of four modes (liveness.h):
+ *
+ *   mode             when                            handle.liveness_lock  owner.process  identity
+ *   mapped lock      normally                        the leader's byte     0              no
+ *   descriptor lock  a mapping may not keep a lock   the leader's byte     its id         recorded
+ *   pid and family   it cannot open the lock file    the family's byte     its id         recorded
+ *   pid alone        nor lock the family's byte      no lock               its id         no
+ *
+ * The claim of the leader's record sets owner.process to 0 if it has a lock, and otherwise to the
+ * id. publish_liveness_by_lock() or publish_liveness_by_pid() then completes the mode.
  *
  * A thread attaches at its first call. When the thread ends, its record stays with the process, for
  * the next thread. A process that was wrongly taken for dead finds its records changed, and
- * attaches again.
+ * attaches again. handle.leader is 0 while the process is not attached. A thread's data is reset
+ * when its record is found changed, or at once by forget_records_of_threads() or after a fork.
  */
 #include "shm/api/owners/owner.h"
 
@@ -98,6 +108,8 @@ static bool claim_owner_record_by_pid(slotshare *handle, uint32_t index) {
         return false;
     }
 
+    /* Store the id again: if the record was still being freed at the first store,
+     * reclaim_owner_record() may have cleared it since. */
     atomic_store_explicit(&owner->process, own_id, memory_order_release);
     return true;
 }
@@ -126,7 +138,8 @@ static int attach_to_owner_record(slotshare *handle, int fd, uint32_t index) {
 
     atomic_store_explicit(&segment->owners[index].process, 0, memory_order_relaxed);
 
-    /* Make the lock a shared one, for slotshare_keep_fd(). */
+    /* Make the lock a shared one, for slotshare_keep_fd(). If that fails, the record stays
+     * claimed, and looks dead once the caller has closed `fd`. */
     return lock_try_shared(fd, liveness_lock_offset(segment, index));
 }
 
@@ -168,25 +181,40 @@ static bool can_attach_by_pid(slotshare *handle) {
     return file_exists && liveness_process_id(&handle->segment) != 0;
 }
 
+static bool lock_depends_on_descriptor(const slotshare *handle) {
+    return handle->liveness_lock.kept.inode != 0;
+}
+
+/* The program can close a descriptor, so if the lock depends on one, name the process, too. */
+static void publish_liveness_by_lock(slotshare *handle, struct owner *leader) {
+    const struct segment *segment = &handle->segment;
+    if (lock_depends_on_descriptor(handle)) {
+        /* release: as in claim_owner_record_by_pid() */
+        atomic_store_explicit(&leader->process, liveness_process_id(segment), memory_order_release);
+        liveness_record_identity(segment, leader, /* has_family_lock = */ false);
+    }
+}
+
+/* Without the lock of its family, processes in other pid namespaces never take this one for dead.
+ */
+static void publish_liveness_by_pid(slotshare *handle, struct owner *leader) {
+    const struct segment *segment = &handle->segment;
+    const int probe_fd = segment_liveness_probe_fd(&handle->segment);
+    if (liveness_lock_via_inherited_fd(segment, probe_fd, &handle->liveness_lock) == 0) {
+        liveness_record_identity(segment, leader, /* has_family_lock = */ true);
+    }
+}
+
 /* Write into the leader's record how others can find out that this process is alive. */
 static void publish_liveness_info(slotshare *handle, bool has_lock) {
     const struct segment *segment = &handle->segment;
-    struct owner *owner = &segment->owners[handle->leader];
-    describe_process_in_record(segment, owner);
+    struct owner *leader = &segment->owners[handle->leader];
+    describe_process_in_record(segment, leader);
 
-    if (!has_lock) {
-        const bool has_family_lock =
-            liveness_lock_via_inherited_fd(segment, segment_liveness_probe_fd(&handle->segment),
-                                           &handle->liveness_lock) == 0;
-        /* Without that lock, processes in other pid namespaces never take this one for dead. */
-        if (has_family_lock) {
-            liveness_record_identity(segment, owner, /* has_family_lock = */ true);
-        }
-    } else if (handle->liveness_lock.kept.inode != 0) {
-        /* The lock depends on a descriptor, which the program can close, so name the process, too.
-         * release: as in claim_owner_record_by_pid() */
-        atomic_store_explicit(&owner->process, liveness_process_id(segment), memory_order_release);
-        liveness_record_identity(segment, owner, /* has_family_lock = */ false);
+    if (has_lock) {
+        publish_liveness_by_lock(handle, leader);
+    } else {
+        publish_liveness_by_pid(handle, leader);
     }
 
     lock_set_in_use_marker(liveness_marker_location(segment), &handle->liveness_lock.marker);
@@ -328,16 +356,36 @@ static void reset_thread_state(struct thread *thread) {
     thread->uncounted = 0;
 }
 
+static void forget_records_of_threads(slotshare *handle) {
+    for (struct thread *thread = handle->threads; thread != NULL; thread = thread->next) {
+        reset_thread_state(thread);
+    }
+}
+
+/* Empty the list of free slot records, when the process no longer has their owner records. */
+static void forget_free_slot_records(slotshare *handle) {
+    atomic_store_explicit(&handle->free_slots, 0, memory_order_relaxed);
+}
+
+/* Return whether another process has considered this one dead, and has released its slots. */
+static bool was_taken_for_dead(const slotshare *handle) {
+    const struct owner *leader = &handle->segment.owners[handle->leader];
+    return handle->leader != 0 &&
+           atomic_load_explicit(&leader->state, memory_order_relaxed) != handle->state;
+}
+
+/* Unlike handle_detach(), this frees no records, because the other process has done that. */
+static void forget_lost_attachment(slotshare *handle) {
+    lock_release(&handle->liveness_lock);
+    handle->leader = 0;
+    forget_free_slot_records(handle);
+}
+
 /* Give the calling thread its data and an owner record. The caller holds the mutex.
  * @param out  the thread's data if it has any, or NULL; set on success */
 static int register_thread_as_owner(slotshare *handle, struct thread **out) {
-    const struct owner *leader = &handle->segment.owners[handle->leader];
-    if (handle->leader != 0 &&
-        atomic_load_explicit(&leader->state, memory_order_relaxed) != handle->state) {
-        /* Another process considered this one dead, and has released its slots. Start again. */
-        lock_release(&handle->liveness_lock);
-        handle->leader = 0;
-        atomic_store_explicit(&handle->free_slots, 0, memory_order_relaxed);
+    if (was_taken_for_dead(handle)) {
+        forget_lost_attachment(handle);
     }
 
     int result = register_process_as_owner(handle);
@@ -386,7 +434,7 @@ static int register_thread_under_mutex(slotshare *handle, struct thread **out) {
 static int register_thread_or_reap_dead(slotshare *handle, struct thread **out) {
     const struct timespec pause = {.tv_nsec = LOCK_PAUSE_MS * 1000000L};
     int result = register_thread_under_mutex(handle, out);
-    capacity_errno = 0;
+    capacity_errno = 0; /* so that slotshare_strerror() reports no earlier failure to grow */
 
     for (int waited_ms = 0; result == SLOTSHARE_EOWNERS; waited_ms += LOCK_PAUSE_MS) {
         const uint32_t table_size = owner_count(&handle->segment);
@@ -440,7 +488,7 @@ void handle_reset_after_fork(slotshare *handle) {
     lock_forget_after_fork(&handle->liveness_lock);
     handle->segment.pid_namespace = host_pid_namespace();
     handle->leader = 0;
-    atomic_store_explicit(&handle->free_slots, 0, memory_order_relaxed);
+    forget_free_slot_records(handle);
 
     for (struct thread *thread = handle->threads; thread != NULL; thread = thread->next) {
         thread->busy = false;
@@ -488,10 +536,8 @@ int handle_adopt_exited_process(slotshare *handle, uint32_t leader, int kept_fd,
 
     /* Give up the records that this process has had until now. */
     handle_detach(handle);
-    atomic_store_explicit(&handle->free_slots, 0, memory_order_relaxed);
-    for (struct thread *thread = handle->threads; thread != NULL; thread = thread->next) {
-        reset_thread_state(thread);
-    }
+    forget_free_slot_records(handle);
+    forget_records_of_threads(handle);
 
     /* Finish what the predecessor's threads were doing, and make their records ours. */
     for (uint32_t i = 1; i < owner_count(segment); i++) {
