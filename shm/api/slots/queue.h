@@ -14,5 +14,6 @@ typedef void queue_notify(void *cookie);
 int queue_add_request(slotshare_queue *queue, const struct slotshare_connection *connection,
                       uint32_t recipients, void *cookie, int timeout_ms, queue_notify *notify);
 
-/** Fetch the result of the one request with this cookie. @return false: it still waits */
+/** Fetch the result of the one request with this cookie, which queue_add_request() has added.
+ * @return false: it still waits */
 bool queue_take_result(slotshare_queue *queue, void *cookie, struct slotshare_ready *out);

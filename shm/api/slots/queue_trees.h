@@ -40,12 +40,12 @@ struct group {
     uint32_t cost;               /* what each request counts in rate limits of recipients */
     uintptr_t stream; /* the row of a paced stream, which must hold up no other; 0: none */
     void *requests;   /* its requests, as a tree ordered by queue_compare_turns() */
-    struct rate_claim claim;
-    uint64_t due;         /* the time of the next try, unless a counter changes */
-    struct waiter waiter; /* the waiting state of the first request */
+    struct rate_claim rate_claim; /* the capacity of a rate limit that `waiter` has claimed */
+    uint64_t due;                 /* the time of the next try, unless a counter changes */
+    struct waiter waiter;         /* the waiting state of the first request */
     uint32_t first_round; /* wait_current_round() when that request began to wait at its counter */
-    uint32_t claim_value; /* what wait_register() returned when the group last set WAIT_NEXT */
-    uint32_t last_turn[CLASSES]; /* the turn of the request that was served last in each class */
+    uint32_t next_slot_futex_value; /* from wait_register(), when the group last set WAIT_NEXT */
+    uint32_t last_turn[CLASSES];    /* the turn of the request that was served last in each class */
 };
 
 /** A comparison for tsearch(3). */
