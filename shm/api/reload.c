@@ -13,6 +13,12 @@
  *
  * A preview takes only steps 2 and 3, and compiles a private copy. A member whose bridge is down
  * applies the same edit functions to its local pauses (local_pause.h).
+ *
+ * Three functions run a change. Each creates change.conf, and frees whatever is there at its end:
+ *
+ *   change_single_host_limits()   the whole configuration   any edit
+ *   compile_previewed_change()    the whole configuration   edit_replace_config(), or none
+ *   edit_local_pauses()           only the local pauses     the three of concerns_pause()
  */
 #include "shm/api/reload.h"
 
@@ -90,9 +96,11 @@ struct change {
     struct conf *conf; /* free it with conf_free() */
 
     /* The arguments and results of the individual edits. */
-    struct conf_override override;        /* the one to set or clear; scope 0: all */
-    bool drained;                         /* for edit_set_drained() */
-    struct conf *file;                    /* to put in force instead; free it with conf_free() */
+    struct conf_override override; /* the one to set or clear; scope 0: all */
+    bool drained;                  /* for edit_set_drained() */
+    /* The configuration that is not in `conf`: first the file's, and after edit_replace_config()
+     * the replaced one. reload_from_file() frees it. */
+    struct conf *spare;
     bool ends_ceiling;                    /* remove what reload_set_ceiling_rules() has set */
     bool allows_no_limits;                /* accept a file that has no limits */
     const struct error_text *description; /* gets a description of what the file changes */
@@ -364,7 +372,8 @@ static int edit_set_drained(struct change *change) {
     return SLOTSHARE_OK;
 }
 
-/* Return whether a change begins a pause, or can end one of `pauses`. */
+/* Return whether a change begins a pause, or can end one of `pauses`. Each edit that is passed
+ * to apply_operator_change() needs a case here. */
 static bool concerns_pause(const struct change *change, const struct conf_changes *pauses) {
     if (change->edit == edit_set_override) {
         return change->override.limit == 0;
@@ -372,7 +381,7 @@ static bool concerns_pause(const struct change *change, const struct conf_change
     if (change->edit == edit_set_drained) {
         return change->drained || pauses->nodes > 0;
     }
-    return pauses->overrides > 0;
+    return pauses->overrides > 0; /* edit_clear_override() */
 }
 
 /* Make the change in the ceiling rule set. The caller holds the bridge's lock.
@@ -478,6 +487,44 @@ int slotshare_override_set(slotshare *handle, const struct slotshare_section *se
     return change_section_override(&change, section);
 }
 
+/* Clear the overrides of all sections. On a single host, also end all throttles.
+ * @param ended  gets the number of those throttles */
+static int clear_all_overrides(struct change *change, uint32_t *ended) {
+    slotshare *handle = change->handle;
+    const int result = apply_operator_change(change);
+
+    if (result == SLOTSHARE_OK && !segment_is_clustered(&handle->segment)) {
+        (void)override_counter_clear(handle, /* section = */ NULL, ended, &discard_text);
+    }
+    return *ended > 0 ? SLOTSHARE_OK : result;
+}
+
+/* Return whether the names of a section may mean counters, by the result of clearing its override:
+ *
+ *   SLOTSHARE_ENAME                    yes: no section can have these names, but a counter can
+ *   SLOTSHARE_ECONFIG, single host     yes: it is taken to mean that the section has no override
+ *   SLOTSHARE_ECONFIG, in a cluster    no: that is the bridge's job
+ *   success, or another error          no */
+static bool names_may_mean_counters(const slotshare *handle, int result) {
+    if (result == SLOTSHARE_ENAME) {
+        return true;
+    }
+    return result == SLOTSHARE_ECONFIG && !segment_is_clustered(&handle->segment);
+}
+
+/* Clear the override of a section, or else end the throttles of the counters with its names.
+ * @param ended  gets the number of those throttles. If there are any, the call succeeds */
+static int clear_override_of_section(struct change *change, const struct slotshare_section *section,
+                                     uint32_t *ended) {
+    slotshare *handle = change->handle;
+    const int result = change_section_override(change, section);
+
+    if (names_may_mean_counters(handle, result)) {
+        (void)override_counter_clear(handle, section, ended, &discard_text);
+    }
+    return *ended > 0 ? SLOTSHARE_OK : result;
+}
+
 int slotshare_override_clear(slotshare *handle, const struct slotshare_section *section, char *text,
                              size_t size) {
     const struct error_text error = {.text = text, .size = size};
@@ -490,24 +537,10 @@ int slotshare_override_clear(slotshare *handle, const struct slotshare_section *
         return override_counter_clear(handle, section, &ended, &error);
     }
 
-    /* Clear the override of the section, or of all sections, and decide whether to end the
-     * throttles of their counters as well. */
-    int result;
-    bool clears_counters;
     if (section == NULL) {
-        result = apply_operator_change(&change);
-        clears_counters = result == SLOTSHARE_OK;
-    } else {
-        /* The names of a section mean its counters only if the section has no override itself. */
-        result = change_section_override(&change, section);
-        clears_counters = result == SLOTSHARE_ECONFIG || result == SLOTSHARE_ENAME;
+        return clear_all_overrides(&change, &ended);
     }
-
-    /* SLOTSHARE_ENAME: no section can have these names, but a counter can. */
-    if (clears_counters && (result == SLOTSHARE_ENAME || !segment_is_clustered(&handle->segment))) {
-        (void)override_counter_clear(handle, section, &ended, &discard_text);
-    }
-    return ended > 0 ? SLOTSHARE_OK : result;
+    return clear_override_of_section(&change, section, &ended);
 }
 
 int slotshare_drain(slotshare *handle, int drain, char *text, size_t size) {
@@ -546,7 +579,7 @@ static void apply_schedules(struct conf *conf, const struct conf_changes *when) 
  * and a drained node remain. */
 static int edit_replace_config(struct change *change) {
     struct conf *in_force = change->conf;
-    struct conf *file = change->file;
+    struct conf *file = change->spare;
     if (!change->allows_no_limits && conf_would_lose_all_limits(in_force, file)) {
         error_set(change->error, "%s: " CONF_LOSES_LIMITS, file->file);
         return SLOTSHARE_ECONFIG;
@@ -569,7 +602,7 @@ static int edit_replace_config(struct change *change) {
     in_force->changes = file->changes;
     file->changes = changes;
     change->conf = file;
-    change->file = in_force;
+    change->spare = in_force;
     return SLOTSHARE_OK;
 }
 
@@ -587,7 +620,7 @@ static int reload_from_file(slotshare *handle, const char *config, unsigned flag
     void *rules = NULL;
     size_t size;
 
-    int result = config_source_load_single_host(config, &change.file, error);
+    int result = config_source_load_single_host(config, &change.spare, error);
     if (result == SLOTSHARE_OK && segment_is_clustered(&handle->segment)) {
         error_set(error,
                   "%s: a [cluster] section cannot come or go while workers run: end them, then "
@@ -606,7 +639,7 @@ static int reload_from_file(slotshare *handle, const char *config, unsigned flag
     }
 
     free(rules);
-    conf_free(change.file);
+    conf_free(change.spare);
 
     if (result == SLOTSHARE_OK && (flags & SLOTSHARE_RELOAD_COUNT) != 0) {
         return (int)change.difference_count;
