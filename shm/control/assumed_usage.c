@@ -9,6 +9,17 @@
  *
  * In the segment, assumed usage is like any other. For monitoring, each part of it also gets a
  * *note* (assumed_notes.c).
+ *
+ * A lost state and the crashes each give a minimum, so the larger one counts, and applying them
+ * again adds nothing. Only control_rate_inherit_crash_usage() adds regardless of the usage.
+ *
+ * These marks show what the bridge has done with a quota already:
+ *
+ *   mark                set by                              void when
+ *   rate_stored.listed  rate_set_allowance()                the entry has another generation
+ *   sample.restored     the restoring of a checkpoint       the same
+ *   sample.assumed_in   assumed_usage_note()                the same, or control_rate_clear_usage()
+ *   sample.inherited    control_rate_add_inherited_usage()  the hand-over has another id
  */
 #include "shm/control/assumed_usage.h"
 
@@ -96,16 +107,14 @@ static bool counter_usage_was_stated_since(const struct control *control, uint32
            control_usage_was_stated_since(&control->assumed, name, time);
 }
 
-/* Return whether the bridge meets this counter for the first time. Each earlier meeting has left
- * one of three marks. */
+static bool was_restored_from_checkpoint(const struct sample *sample, uint32_t generation) {
+    return sample->restored == generation;
+}
+
+/* Return whether the bridge meets this generation of a counter for the first time. */
 static bool is_first_visit(const struct sample *sample, const struct rate_stored *rate) {
-    if (rate->listed) {
-        return false; /* it has been granted an allowance */
-    }
-    if (sample->restored == rate->generation) {
-        return false; /* its usage was restored from the checkpoint */
-    }
-    return !assumed_usage_has_notes(sample, rate->generation);
+    return !rate->listed && !was_restored_from_checkpoint(sample, rate->generation) &&
+           !assumed_usage_has_notes(sample, rate->generation);
 }
 
 static enum control_cause cause_of_crash(const struct control_crash *crash) {
@@ -155,6 +164,9 @@ static void apply_usage_assumed_for_crashes(struct control *control, uint32_t in
         }
 
         minimum += per_crash;
+
+        /* At most one of these two has an effect. `rate` is from before the loop, so it does not
+         * include what was added, and noted, for a later crash. */
         if (lacks_notes && rate.in_use >= minimum) {
             assumed_usage_note(
                 control, index,
@@ -170,8 +182,9 @@ static bool came_with_hand_over(const struct sample *sample, uint64_t hand_over)
     return sample->inherited == (uint32_t)hand_over;
 }
 
-/* This does not mark the quota as done, so each call adds the usage again. With several
- * crashes, the result is that of the last one in the window. */
+/* Call this once for each quota and hand-over: it leaves no mark, so another call would add the
+ * usage again. With several crashes, the result is that of the last one in the window. Adding
+ * fails only for a counter that is evicted. */
 bool control_rate_inherit_crash_usage(struct control *control, const struct control_rate *rate,
                                       const struct control_assumed *theirs, uint64_t hand_over) {
     if (rate->local || rate->unraised < 0 ||
