@@ -215,13 +215,19 @@ static void apply_ceiling_rules_to_setup(const struct segment *segment, const ch
         return;
     }
 
-    /* If the other members have committed another configuration (`foreign`), this node keeps to its
-     * reserve. Otherwise the set lowers the limit, and the node keeps to its base share of that. */
+    /* The set is `foreign` if the other members have committed another configuration.
+     *
+     *   case                           ceiling          ceiling_limit
+     *   foreign, with a lower reserve  that reserve     none
+     *   own, with a lower limit        its base share   that limit
+     *   not lower, but drains          0                none
+     *   otherwise                      none             none */
     const struct ruleset_summary summary = ruleset_summary(&rules);
     const int32_t allowed = summary.foreign ? division.part.reserve : division.part.base_share;
     const bool lowers = summary.foreign ? limit_is_lower(division.part.reserve, setup->now.reserve)
                                         : limit_is_lower(division.part.limit, setup->now.limit);
     const bool drains = summary.drained && !ruleset_summary(in_force).drained;
+
     setup->ceiling = lowers || drains ? caps_encode_optional((uint32_t)allowed) : CAPS_NO_LIMIT;
     setup->ceiling_limit = !summary.foreign && lowers
                                ? caps_encode_optional((uint32_t)division.part.limit)
@@ -298,6 +304,20 @@ static bool only_raises_shared_limit(const struct counter_setup *setup, const st
     return !setup->is_per_node && !setup->shares_change && next->part.limit > now->part.limit;
 }
 
+/* Show the pending limit if it applies already. Call this last, because it compares that limit
+ * with those of all other sources. */
+static void show_pending_limit(const struct segment *segment, const struct ruleset *pending,
+                               const struct ruleset_match *pending_match,
+                               const struct division *now, const struct division *next,
+                               struct counter_setup *setup) {
+    if (!next->part.observed && limit_is_lower(next->part.limit, caps_effective_limit(setup))) {
+        show_lower_pending_limit(setup, pending_match);
+    }
+    if (only_raises_shared_limit(setup, now, next) && pending_limits_are_in_use(segment, pending)) {
+        show_higher_pending_limit(setup, next->part.limit);
+    }
+}
+
 /* Each source sets its own inputs of the cap: the active rule `now`, the ceiling rule set and the
  * throttle `ceiling`, and the pending rule `next` and the flags about shares. */
 int caps_get_setup_from_match(const struct segment *segment, const struct ruleset_match *match,
@@ -344,13 +364,7 @@ int caps_get_setup_from_match(const struct segment *segment, const struct rulese
 
     apply_pending_rules_to_setup(&pending, &pending_match, &now, &next, setup);
 
-    if (!next.part.observed && limit_is_lower(next.part.limit, caps_effective_limit(setup))) {
-        show_lower_pending_limit(setup, &pending_match);
-    }
-    if (only_raises_shared_limit(setup, &now, &next) &&
-        pending_limits_are_in_use(segment, &pending)) {
-        show_higher_pending_limit(setup, next.part.limit);
-    }
+    show_pending_limit(segment, &pending, &pending_match, &now, &next, setup);
     return SLOTSHARE_OK;
 }
 
