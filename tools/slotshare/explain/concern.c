@@ -25,6 +25,15 @@
 #include "tools/slotshare/explain/waiting.h"
 #include "tools/slotshare/limit_source.h"
 
+/* What a question is about. The first that applies counts. */
+enum question_kind {
+    /* The operand was resolved to target.counter (explain_asks_about_counter()). The operand
+     * itself, target.text, can be that name, a part of it, or the name of a whole [limit]. */
+    QUESTION_COUNTER,
+    QUESTION_RECEIVER, /* the explained connection has a domain or a host (has_receiver()) */
+    QUESTION_IDENTITY, /* only a binding, an address or a sender */
+};
+
 /* The mail that the operator asks about. */
 struct question {
     const struct limits *limits;
@@ -62,8 +71,13 @@ static bool explanation_has_counter(const struct slotshare_explanation *why, con
     return false;
 }
 
-/* Add the counters of a connection to question->counters. If a counter is there already, this call
- * decides whether it is exclusive.
+/* Record a counter of the mail. If it is recorded already, the later record replaces the earlier.
+ */
+static void record_counter(struct question *question, const char *counter, bool is_exclusive) {
+    (void)json_object_set_new_nocheck(question->counters, counter, json_boolean(is_exclusive));
+}
+
+/* Add the counters of a connection to question->counters.
  * @param unrelated  a connection of other mail. The counters that it has, too, are the shared
  *     ones.
  * @param with_shared  add the shared counters as well as the exclusive ones */
@@ -77,8 +91,7 @@ static void add_counters(struct question *question, struct slotshare_connection 
         const bool is_exclusive =
             !explanation_has_counter(&of_unrelated, of_connection.counter[i].counter);
         if (is_exclusive || with_shared) {
-            (void)json_object_set_new_nocheck(question->counters, of_connection.counter[i].counter,
-                                              json_boolean(is_exclusive));
+            record_counter(question, of_connection.counter[i].counter, is_exclusive);
         }
     }
 }
@@ -117,10 +130,8 @@ static void add_counters_of_identity(struct question *question, const char *fall
     }
 }
 
-/* Mail to a receiver can have any identity, so try each one that the file or a problem names.
- * Of these, add only the exclusive counters, because the shared ones would belong to every
- * question. */
-static void add_counters_of_receiver(struct question *question,
+/* Return a new object whose keys are the identities that the file or a problem names. */
+static json_t *list_known_identities(const struct question *question,
                                      const struct problem_list *all_problems) {
     json_t *identities = json_object();
     waiting_add_bindings_of_file(question->facts->conf, identities);
@@ -131,7 +142,17 @@ static void add_counters_of_receiver(struct question *question,
             (void)json_object_set_new_nocheck(identities, name.connection.binding, json_true());
         }
     }
+    return identities;
+}
 
+/* Mail to a receiver can have any identity. Add the counters of these, in rising precedence:
+ *   1. each known identity; only its exclusive counters, because the shared ones would belong to
+ *      every question;
+ *   2. the identity as the question names it;
+ *   3. the identity of the connection that is explained. */
+static void add_counters_of_receiver(struct question *question,
+                                     const struct problem_list *all_problems) {
+    json_t *identities = list_known_identities(question, all_problems);
     const char *identity;
     json_t *unused;
     json_object_foreach(identities, identity, unused) {
@@ -139,24 +160,33 @@ static void add_counters_of_receiver(struct question *question,
     }
     json_decref(identities);
 
-    add_counters_of_identity(question, "", /* with_shared = */ true);
+    add_counters_of_identity(question, /* fallback = */ "", /* with_shared = */ true);
     add_counters_of_each_host(question, question->facts->connection.binding,
                               /* with_shared = */ true);
 }
 
-/* Fill in question->counters. The question is about a counter, about a receiver, or else only
- * about an identity. */
+/* Return the kind of the question. For QUESTION_COUNTER, set *counter to the parts of its name. */
+static enum question_kind classify_question(const struct findings *facts,
+                                            struct name_parts *counter) {
+    if (name_split_counter(facts->target.counter, counter)) {
+        return QUESTION_COUNTER;
+    }
+    return has_receiver(facts) ? QUESTION_RECEIVER : QUESTION_IDENTITY;
+}
+
+/* Fill in question->counters. */
 static void find_counters(struct question *question, const struct problem_list *all_problems) {
     static const struct slotshare_connection any_mail = {"", ANY_RECEIVER, ANY_RECEIVER};
     const struct findings *facts = question->facts;
     struct name_parts name;
 
-    if (name_split_counter(facts->target.counter, &name)) {
+    const enum question_kind kind = classify_question(facts, &name);
+    if (kind == QUESTION_COUNTER) {
         if (connection_has_any_name(&name.connection)) {
             add_counters(question, name.connection, any_mail, /* with_shared = */ true);
         }
-        (void)json_object_set_new_nocheck(question->counters, facts->target.counter, json_true());
-    } else if (has_receiver(facts)) {
+        record_counter(question, facts->target.counter, /* is_exclusive = */ true);
+    } else if (kind == QUESTION_RECEIVER) {
         add_counters_of_receiver(question, all_problems);
     } else {
         add_counters(question, facts->connection, any_mail, /* with_shared = */ true);
@@ -195,7 +225,8 @@ static bool leads_to_asked_counter(const struct question *question,
 }
 
 /* Set asked->limit to the [limit] that the operand names as a whole, as "limit:NAME" or just
- * "NAME". Set it to NULL if the operand is a counter with the names of a connection. */
+ * "NAME". Set it to NULL if the operand is a counter with the names of a connection.
+ * name_split_counter() overwrites *asked even if it fails, and leaves an absent limit NULL. */
 static void find_whole_limit_of_operand(const struct target *target, struct name_parts *asked) {
     if (name_split_counter(target->text, asked) && connection_has_any_name(&asked->connection)) {
         asked->limit = NULL;
@@ -297,16 +328,16 @@ bool explain_is_about_limit(const struct findings *facts, const struct slotshare
     return strcmp(about, section) == 0 || strcmp(about, limit->section) == 0;
 }
 
-/* Return whether some of the mail is under a counter or a section.
- * @param about  its name, as a problem has it */
-static bool is_under_limit(const struct question *question, const char *about) {
-    const struct findings *facts = question->facts;
+static bool is_limit_of_explained_connection(const struct findings *facts, const char *about) {
     for (uint32_t i = 0; i < facts->why.count; i++) {
         if (explain_is_about_limit(facts, &facts->why.counter[i], about)) {
             return true;
         }
     }
+    return false;
+}
 
+static bool matches_recorded_counter(const struct question *question, const char *about) {
     const char *counter;
     json_t *unused;
     json_object_foreach(question->counters, counter, unused) {
@@ -314,11 +345,22 @@ static bool is_under_limit(const struct question *question, const char *about) {
             return true;
         }
     }
+    return false;
+}
 
-    if (facts->local_mail.held_by_senders > 0 && field_equals(facts->held_sender, "name", about)) {
+static bool is_limit_of_held_sender(const struct findings *facts, const char *about) {
+    return facts->local_mail.held_by_senders > 0 && field_equals(facts->held_sender, "name", about);
+}
+
+/* Return whether some of the mail is under a counter or a section.
+ * @param about  its name, as a problem has it */
+static bool is_under_limit(const struct question *question, const char *about) {
+    const struct findings *facts = question->facts;
+    if (is_limit_of_explained_connection(facts, about) ||
+        matches_recorded_counter(question, about)) {
         return true;
     }
-    return counter_has_part_of_mail(question, about);
+    return is_limit_of_held_sender(facts, about) || counter_has_part_of_mail(question, about);
 }
 
 /* ---- the receiver of the mail ---- */
@@ -388,7 +430,7 @@ static bool query_whether_postfix_uses_relay(const struct findings *facts, const
 
 /* Return whether the mail may go through this relay. Mail takes its server's relay, unless the
  * question names another next hop, or Postfix's tables have one. This can run subprocesses. */
-static bool may_take_relay(const struct question *question, const char *relay) {
+static bool query_may_take_relay(const struct question *question, const char *relay) {
     const struct findings *facts = question->facts;
     const bool has_host = *facts->connection.host != '\0';
     if (has_host && (facts->target.mx.count == 0 || facts->target.is_relayed)) {
@@ -475,7 +517,7 @@ static bool problem_concerns_mail(const struct question *question, const struct 
         return is_for_receiver(question, problem->about);
     case PROBLEM_MAIL_TO_RELAY:
         return is_for_receiver(question, problem->about) ||
-               may_take_relay(question, problem->about);
+               query_may_take_relay(question, problem->about);
     case PROBLEM_MAIL_TO_OTHER_DOMAINS:
         return is_for_other_domain(question);
     case PROBLEM_MAIL_NONE:
