@@ -339,6 +339,11 @@ static int edit_member_list(struct config_edit *edit, const struct command *self
  *   the file is outdated       changed        not edited
  *   the file has the change    changed        not edited
  *   otherwise                  changed        edited; written if the cluster accepts the change
+ *
+ * The file has the change of "add" if it has the member with this URL, in either role. An edit for
+ * "add" refuses a file that has a line for the member, unless the cluster lacks that member. Then,
+ * and always for "__move", the line is replaced. --dead is passed on to the bridge after the edit
+ * in memory, and before the cluster is changed.
  */
 static int change_members(const struct command *self, const struct settings *settings) {
     /* 1. Find the file, and read it. */
@@ -352,7 +357,8 @@ static int change_members(const struct command *self, const struct settings *set
     }
 
     /* The file is outdated if the bridge has adopted one from another member instead. It must not
-     * be edited then, because a changed file would replace the adopted one. */
+     * be edited then, because a changed file would replace the adopted one. With --config,
+     * bridge_status is NULL, for which field_text() returns "". */
     const bool is_outdated = *field_text(bridge_status, "adopted") != '\0';
     /* If the cluster lacks the member, a line for it in the file is stale, and may be replaced. */
     const bool cluster_lacks_member =
