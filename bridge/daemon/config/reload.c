@@ -8,6 +8,14 @@
  * configs.queued, and is read again after that commit.
  *
  * A single host has nobody to agree with, and loads the file straight into its segment.
+ *
+ * A file that would drop all limits needs an operator's permission. configs.no_limits remembers it,
+ * so that the same file passes when it is read again, as a queued one is:
+ *
+ *     a valid file that drops all limits is permitted    set, even if its proposal then fails
+ *     a valid file does not drop all limits              cleared; so also by the first reload after
+ *                                                        the file without limits is committed
+ *     a file has errors, or the reload is a dry run      unchanged; a dry run does not use it
  */
 #include "bridge/daemon/config/reload.h"
 
@@ -39,6 +47,16 @@ static bool drops_all_limits(const struct daemon *daemon, const struct config_ve
         return false;
     }
     return pending == NULL || conf_would_lose_all_limits(pending, file->conf);
+}
+
+static bool has_no_limits_permission(const struct daemon *daemon) {
+    return daemon->configs.no_limits;
+}
+
+/* Remember the permission to drop all limits only if the valid file needs it. */
+static void update_no_limits_permission(struct daemon *daemon, const struct config_version *file,
+                                        bool permitted) {
+    daemon->configs.no_limits = permitted && drops_all_limits(daemon, file);
 }
 
 void daemon_validate_config_change(const struct daemon *daemon, const struct config_version *file,
@@ -125,42 +143,63 @@ static void format_config_difference(const struct daemon *daemon, const struct c
     config_version_free(&changed);
 }
 
-/* Read the file, and note its errors and what it changes. *file gets the runtime changes, too.
- * Unless request.asked is set, a file that another member has pushed may take its place.
- * @param text  set to that of this node's file, if it can be parsed; free() it, also after errors
- * @return false: it has errors */
-static bool read_and_check_config_file(struct daemon *daemon, struct reload_request request,
-                                       char **text, struct config_version *file,
-                                       struct reload_outcome *outcome) {
-    *outcome = (struct reload_outcome){.result = RELOAD_REFUSED};
-    if (config_version_read(file, daemon->config_path, &outcome->errors) != 0) {
-        return false;
-    }
+/* Choose the file to load: replace this node's own by a pushed one, unless an operator has asked
+ * for the reload. @return true: *file is now the pushed one */
+static bool switch_to_pushed_file(struct daemon *daemon, bool asked, struct config_version *file) {
+    return !asked && daemon_replace_file_by_pushed_one(daemon, file);
+}
 
-    *text = strndup(file->text, file->size);
-    outcome->pushed = !request.asked && daemon_replace_file_by_pushed_one(daemon, file);
-    daemon_validate_config_change(daemon, file, request.no_limits, &outcome->errors);
-    if (!request.asked && !outcome->pushed && outcome->errors.count == 0) {
+/* Check the chosen file as it was written, without the runtime changes. */
+static void check_file_as_written(struct daemon *daemon, const struct reload_request *request,
+                                  const struct config_version *file,
+                                  struct reload_outcome *outcome) {
+    daemon_validate_config_change(daemon, file, request->no_limits, &outcome->errors);
+    if (!request->asked && !outcome->pushed && outcome->errors.count == 0) {
         daemon_check_not_truncated(daemon, file, &outcome->errors);
     }
-    if (daemon_add_changes_to_config(daemon, file) != 0) {
-        config_error_add(&outcome->errors, daemon->config_path, "out of memory");
-    }
+}
 
-    /* Check this only after adding the changes, because a pushed file lacks the members that have
-     * joined after its sender. */
+/* Check the chosen file as it will be proposed, with the runtime changes. */
+static void check_file_as_proposed(const struct daemon *daemon,
+                                   const struct reload_request *request,
+                                   const struct config_version *file,
+                                   struct reload_outcome *outcome) {
+    /* This needs the changes, because a pushed file lacks the members that have joined after its
+     * sender. */
     if (file->conf->clustered && file->conf->self == CONF_SELF_NONE &&
         daemon->configs.committed.conf == NULL) {
         config_error_add(&outcome->errors, daemon->config_path,
                          "this host, \"%s\", is not in the member list", file->conf->node);
     }
 
-    if (request.own && !daemon_config_fits_in_message(file)) {
+    if (request->own && !daemon_config_fits_in_message(file)) {
         config_error_add(
             &outcome->errors, daemon->config_path,
             "has more than 1 MB, so it cannot be sent: copy it to the other members, and "
             "reload without --all");
     }
+}
+
+/* Make the configuration that a reload would propose, and note its errors and what it changes.
+ * @param own_text  set to the text of this node's own file if that can be parsed, even if a pushed
+ *                  one is chosen; free() it, also after errors
+ * @param file      set to the chosen file, own or pushed, with the runtime changes
+ * @return false: it has errors, and *file need not be freed */
+static bool read_and_check_config_file(struct daemon *daemon, struct reload_request request,
+                                       char **own_text, struct config_version *file,
+                                       struct reload_outcome *outcome) {
+    *outcome = (struct reload_outcome){.result = RELOAD_REFUSED};
+    if (config_version_read(file, daemon->config_path, &outcome->errors) != 0) {
+        return false;
+    }
+    *own_text = strndup(file->text, file->size);
+    outcome->pushed = switch_to_pushed_file(daemon, request.asked, file);
+
+    check_file_as_written(daemon, &request, file, outcome);
+    if (daemon_add_changes_to_config(daemon, file) != 0) {
+        config_error_add(&outcome->errors, daemon->config_path, "out of memory");
+    }
+    check_file_as_proposed(daemon, &request, file, outcome);
 
     outcome->digest = file->digest;
     format_config_difference(daemon, file, outcome);
@@ -179,23 +218,29 @@ static void apply_node_settings(struct daemon *daemon, const struct config_versi
         daemon->net, file->conf, outcome->certificates_error, sizeof outcome->certificates_error);
 }
 
+/* Record whether a pushed file is in use. If it is not, discard the stored one. */
+static void set_pushed_file_in_use(struct daemon *daemon, bool in_use) {
+    daemon->push.used = in_use;
+    daemon_push_forget_if_edited(daemon); /* acts on push.used */
+}
+
 /* Make a valid file the one that was loaded last, in place of a queued one. All of this stays in
  * effect even if its proposal is then postponed or refused. */
 static void adopt_valid_file(struct daemon *daemon, const struct config_version *file,
                              bool no_limits, struct reload_outcome *outcome) {
     struct configs *configs = &daemon->configs;
 
-    /* The text that a push has replaced is kept only until this node's own file is committed. */
+    /* The text that a push has replaced is kept only until this node's own file is committed. This
+     * test is about the previous load, so it comes before `queued` and push.used change. */
     if (!outcome->pushed && daemon_own_file_is_committed(daemon)) {
         daemon_remove_state(daemon, STATE_REPLACED);
     }
     config_version_free(&configs->queued);
     daemon_log_config_warnings(daemon, file->conf);
 
-    daemon->push.used = outcome->pushed;
-    daemon_push_forget_if_edited(daemon);
+    set_pushed_file_in_use(daemon, outcome->pushed);
     daemon->last_good.follow = file->conf->follow;
-    configs->no_limits = no_limits && drops_all_limits(daemon, file);
+    update_no_limits_permission(daemon, file, no_limits);
     apply_node_settings(daemon, file, outcome);
 }
 
@@ -212,32 +257,33 @@ static void propose_or_queue_file(struct daemon *daemon, struct config_version *
 void daemon_reload(struct daemon *daemon, struct reload_request request,
                    struct reload_outcome *outcome) {
     struct config_version file;
-    char *text = NULL;
+    char *own_text = NULL;
 
     if (!request.no_limits) {
-        request.no_limits = daemon->configs.no_limits;
+        request.no_limits = has_no_limits_permission(daemon);
     }
-    if (read_and_check_config_file(daemon, request, &text, &file, outcome)) {
+    if (read_and_check_config_file(daemon, request, &own_text, &file, outcome)) {
         adopt_valid_file(daemon, &file, request.no_limits, outcome);
         propose_or_queue_file(daemon, &file, outcome);
     }
     daemon_enforce_queued_lower_limits(daemon);
 
     if (outcome->result != RELOAD_REFUSED) {
-        daemon_keep_last_good_config(daemon, text);
+        /* The last good text is always this node's own. A pushed file is stored in STATE_PUSHED. */
+        daemon_keep_last_good_config(daemon, own_text);
         daemon_store_last_good_config(daemon);
     } else {
-        free(text);
+        free(own_text);
     }
     log_reload_outcome(daemon, outcome);
 }
 
 void daemon_reload_dry_run(struct daemon *daemon, bool no_limits, struct reload_outcome *outcome) {
     const struct reload_request request = {.asked = true, .no_limits = no_limits};
-    char *text = NULL;
+    char *own_text = NULL;
     struct config_version file;
 
-    if (read_and_check_config_file(daemon, request, &text, &file, outcome)) {
+    if (read_and_check_config_file(daemon, request, &own_text, &file, outcome)) {
         /* Unless the cluster works without TLS (`plain`), the bridge must be able to read these. */
         const char *const tls_files[] = {file.conf->certificate, file.conf->key, file.conf->ca};
         for (size_t i = 0; !file.conf->plain && i < ARRAY_SIZE(tls_files); i++) {
@@ -248,7 +294,7 @@ void daemon_reload_dry_run(struct daemon *daemon, bool no_limits, struct reload_
         }
         config_version_free(&file);
     }
-    free(text);
+    free(own_text);
 }
 
 /* Load the file of a single host. */
@@ -297,6 +343,7 @@ void daemon_reload_file(struct daemon *daemon, const struct conf_note *sender) {
         reload_single_host_config(daemon, asked, &outcome.errors);
     }
 
+    /* Only the errors show success in both cases, because a single host sets no result. */
     if (outcome.errors.count == 0 && outcome.pushed) {
         daemon_audit_note_pushed_config(daemon);
     } else if (outcome.errors.count == 0) {

@@ -23,7 +23,8 @@ struct reload_request {
 void daemon_reload(struct daemon *daemon, struct reload_request request,
                    struct reload_outcome *outcome);
 
-/** Check the file, and say what it changes. The result is always RELOAD_REFUSED. */
+/** Check the file, and say what it changes. Nothing is proposed, so outcome->result means nothing
+ * (it stays RELOAD_REFUSED). The file is valid if outcome->errors is empty. */
 void daemon_reload_dry_run(struct daemon *daemon, bool no_limits, struct reload_outcome *outcome);
 /** Load the file, and only log the result. sender: of SIGHUP; NULL: no operator has asked */
 void daemon_reload_file(struct daemon *daemon, const struct conf_note *sender);
