@@ -6,6 +6,17 @@
  * The segment outlives the bridge. A bridge that is restarted finds in it the shares, the
  * protocol's persistent state and perhaps a pending configuration of its predecessor, and continues
  * with them. daemon->serving is true from the moment when this bridge takes charge of the segment.
+ *
+ *     case                        calls of startup.c and loop.c
+ *     a member starts             daemon_open_segment(); opening the network;
+ *                                 daemon_start_serving_segment()
+ *     nothing is committed yet    daemon_start_as_new_member(), again if its defaults change
+ *     ... then its first commit   daemon_open_segment_and_core()
+ *     committed, but the segment  daemon_open_segment_and_core()
+ *     is that of a single host
+ *
+ * A failure undoes nothing, and may leave daemon->serving true without a core. The bridge must then
+ * end. Only daemon_open_segment() may be tried again, after NET_LATER.
  */
 #include <errno.h>
 #include <string.h>
@@ -43,14 +54,18 @@ static struct core_timers timers_from_config(const struct conf *conf) {
     return timers;
 }
 
+/* Return the random number that identifies the segment. A new node has drawn its own. */
+static uint64_t node_incarnation(const struct daemon *daemon) {
+    return daemon->serving ? control_incarnation(daemon->control) : daemon->boot;
+}
+
+/* Create the core. With a segment, daemon->persistent and the checkpoint must have been loaded. */
 static int create_protocol_core(struct daemon *daemon, char *error, size_t error_size) {
     const struct configs *configs = &daemon->configs;
 
     daemon->timers = timers_from_config(daemon_effective_config(daemon)->conf);
 
-    /* The incarnation is a random number that identifies a segment. A new node has drawn its own.
-     */
-    const uint64_t boot = daemon->serving ? control_incarnation(daemon->control) : daemon->boot;
+    const uint64_t boot = node_incarnation(daemon);
     struct core_options options = {
         .self = daemon->self,
         .boot = boot,
@@ -112,7 +127,28 @@ static int restore_counter(const struct control_counter *counter, void *arg) {
     return restoring->failed_counter != NULL;
 }
 
-/* Create the core and its keys, and connect to the members. */
+/* Give an empty core what the segment, the notes and the loaded checkpoint hold. */
+static int restore_core(struct daemon *daemon, struct restoring *restoring, char *error,
+                        size_t error_size) {
+    control_each_granted_counter(daemon->control, restore_counter, restoring);
+    if (restoring->failed_counter != NULL) {
+        return text_format_error(error, error_size,
+                                 "cannot restore the share of %s that the segment holds: more than "
+                                 "%u contended counters",
+                                 restoring->failed_counter, daemon->keys_max);
+    }
+
+    daemon_notes_restore_bounds(daemon);
+    if (daemon->configs.founded) {
+        core_report_long_downtime(daemon->core);
+    }
+
+    hand_over_restore_into_core(daemon);
+    quota_report_start(daemon);
+    return 0;
+}
+
+/* Replace the core and its keys, connect to the members, and restore what the segment holds. */
 static int start_core(struct daemon *daemon, char *error, size_t error_size) {
     struct restoring restoring = {.daemon = daemon};
 
@@ -132,26 +168,11 @@ static int start_core(struct daemon *daemon, char *error, size_t error_size) {
     if (daemon_sync_member_connections(daemon, error, error_size) != 0) {
         return -1;
     }
+
     if (!daemon->serving) {
-        return 0;
+        return 0; /* a new node has nothing to restore */
     }
-
-    control_each_granted_counter(daemon->control, restore_counter, &restoring);
-    if (restoring.failed_counter != NULL) {
-        return text_format_error(error, error_size,
-                                 "cannot restore the share of %s that the segment holds: more than "
-                                 "%u contended counters",
-                                 restoring.failed_counter, daemon->keys_max);
-    }
-
-    daemon_notes_restore_bounds(daemon);
-    if (daemon->configs.founded) {
-        core_report_long_downtime(daemon->core);
-    }
-
-    hand_over_restore_into_core(daemon);
-    quota_report_start(daemon);
-    return 0;
+    return restore_core(daemon, &restoring, error, error_size);
 }
 
 /* ---- the segment ---- */
@@ -237,24 +258,38 @@ int daemon_open_segment(struct daemon *daemon, char *error, size_t error_size) {
     return 0;
 }
 
-int daemon_start_serving_segment(struct daemon *daemon, char *error, size_t error_size) {
-    struct configs *configs = &daemon->configs;
-
+/* Take charge of the segment, and load the protocol's state from it. */
+static void take_charge_of_segment(struct daemon *daemon) {
     daemon->serving = true;
     daemon->due.ceiling = true;
     control_set_wait_reason(daemon->control, NULL);
     daemon_read_clock(daemon);
     control_load_protocol_state(daemon->control, &daemon->persistent);
+}
 
+/* Give the segment this bridge's committed and pending configurations. */
+static int copy_configs_to_segment(struct daemon *daemon, char *error, size_t error_size) {
     if (control_pending_digest(daemon->control) == 0 &&
-        control_replace_equivalent_config(daemon->control, configs->committed.conf, error,
+        control_replace_equivalent_config(daemon->control, daemon->configs.committed.conf, error,
                                           error_size) != SLOTSHARE_OK) {
         return -1;
     }
-
     if (copy_pending_config_to_segment(daemon, error, error_size) != 0) {
         return -1;
     }
+    return 0;
+}
+
+int daemon_start_serving_segment(struct daemon *daemon, char *error, size_t error_size) {
+    /* This loads daemon->persistent, which the next three steps read. */
+    take_charge_of_segment(daemon);
+
+    /* This may end the session in daemon->persistent, so it comes before the core gets a copy. */
+    if (copy_configs_to_segment(daemon, error, error_size) != 0) {
+        return -1;
+    }
+
+    /* The core learns from the checkpoint whether the state was lost, and what was inherited. */
     if (checkpoint_load(daemon, /* nothing_was_sent = */ false, error, error_size) != 0) {
         return -1;
     }
