@@ -26,18 +26,18 @@
 
 enum {
     CLOCK_ERROR_MAX_S = 3600, /* a file from further in the future shows that the clock is wrong */
-    SLACK_S = 60, /* a correct clock differs by less than this from that of the last boot */
+    CLOCK_SLACK_S = 60, /* a correct clock differs by less than this from that of the last boot */
     SAME_BOOT_SLACK_S = 2, /* taken off an age that was measured within one boot */
     AGE_MIN_S = 1,         /* the age of a single host's record that may be new */
 };
 
-/* The special results of record_age_seconds(), beside AGE_MIN_S. */
+/* The special results of checkpoint_record_age_s(), beside AGE_MIN_S. */
 #define AGE_IN_CLUSTER 0        /* not known yet; checkpoint_age_by_downtime() adds it later */
 #define AGE_UNUSABLE UINT64_MAX /* this segment has written the record, or the clock is wrong */
 
-/* ---- the age of a single host's file ---- */
+/* ---- the age of a record ---- */
 
-static bool is_this_segment(const struct daemon *daemon, uint64_t segment_id) {
+static bool checkpoint_is_this_segment(const struct daemon *daemon, uint64_t segment_id) {
     return segment_id == checkpoint_segment_id(daemon);
 }
 
@@ -49,9 +49,10 @@ static bool is_this_segment(const struct daemon *daemon, uint64_t segment_id) {
  *   segment that has written the record gets only the assumptions back.
  *
  * In the two middle cases, what workers could still send (usage_line.later) is restored as new. */
-static uint64_t record_age_seconds(const struct daemon *daemon, const struct state_record *record) {
+static uint64_t checkpoint_record_age_s(const struct daemon *daemon,
+                                        const struct state_record *record) {
     const char *boot = daemon->checkpoint.boot;
-    int64_t age = (int64_t)time(NULL) - (int64_t)record->epoch - SLACK_S;
+    int64_t age = (int64_t)time(NULL) - (int64_t)record->epoch - CLOCK_SLACK_S;
 
     if (daemon->conf->clustered) {
         return AGE_IN_CLUSTER;
@@ -64,20 +65,20 @@ static uint64_t record_age_seconds(const struct daemon *daemon, const struct sta
         age = (int64_t)(now - written_at) / 1000 - SAME_BOOT_SLACK_S;
     }
 
-    if (is_this_segment(daemon, record->digest) || age < -CLOCK_ERROR_MAX_S) {
+    if (checkpoint_is_this_segment(daemon, record->digest) || age < -CLOCK_ERROR_MAX_S) {
         return AGE_UNUSABLE;
     }
     return age > 0 ? (uint64_t)age : AGE_MIN_S;
 }
 
-/* These three functions decode a result of record_age_seconds(). */
+/* These three functions decode a result of checkpoint_record_age_s(). */
 
-static bool age_is_usable(uint64_t age) {
+static bool checkpoint_age_is_usable(uint64_t age) {
     return age != AGE_UNUSABLE;
 }
 
 static bool age_is_duration(uint64_t age) {
-    return age > AGE_MIN_S && age_is_usable(age);
+    return age > AGE_MIN_S && checkpoint_age_is_usable(age);
 }
 
 /* Return by how much the ages in a record have grown. */
@@ -156,15 +157,23 @@ bool checkpoint_parse_crash_record(const char *line, uint64_t elapsed_ms,
     return true;
 }
 
-/* What the records that were read so far say. They are read from the last to the first. */
+/* What the records that were read so far say. They are read from the last to the first.
+ *
+ * Only `elapsed_ms` makes the events of a record older. `age` selects the quotas to restore:
+ *
+ *     the record is from                elapsed_ms                       quotas
+ *     this segment                      from its line "clock" to now     none; only assumptions
+ *     another segment, in a cluster     from that line to the last one   all
+ *     another segment, single host      `age`, if that is a duration     with a window above `age`
+ */
 struct reading {
     bool is_last_record;
-    bool same_segment;     /* this segment has written the file */
+    bool same_segment;     /* the line "clock" that was read last names this segment */
     bool nothing_was_sent; /* as in checkpoint_load() */
     bool unlisted;         /* the last record has the line "unlisted", so it is not a final one */
     size_t dropped;        /* lines whose counter has found no room */
     uint64_t clock;        /* the clock of the last record */
-    uint64_t age;          /* the age of this record, from record_age_seconds() */
+    uint64_t age;          /* the age of this record, from checkpoint_record_age_s() */
     uint64_t elapsed_ms;   /* how much the ages in this record have grown since it was written */
 };
 
@@ -193,13 +202,13 @@ enum { INHERITED_EPOCH, INHERITED_HASH };
 typedef uint64_t line_numbers[2];
 
 /* The line "clock" says which segment has written the record. For this segment, and in a cluster,
- * it also replaces the `elapsed_ms` that came from record_age_seconds(). The writer puts it before
- * all lines that have an age. */
+ * it also replaces the `elapsed_ms` that came from checkpoint_record_age_s(). The writer puts it
+ * before all lines that have an age. */
 static void apply_clock_line(struct daemon *daemon, line_numbers *number, struct reading *reading) {
     if (reading->is_last_record) {
         reading->clock = (*number)[CLOCK_LINE_MS];
     }
-    reading->same_segment = is_this_segment(daemon, (*number)[CLOCK_LINE_SEGMENT]);
+    reading->same_segment = checkpoint_is_this_segment(daemon, (*number)[CLOCK_LINE_SEGMENT]);
 
     /* The clock of another segment can only be compared with that of its own last record. */
     if (daemon->conf->clustered || reading->same_segment) {
@@ -208,25 +217,68 @@ static void apply_clock_line(struct daemon *daemon, line_numbers *number, struct
     }
 }
 
-/* The next three functions each apply one group of header lines, and use `number` to parse them.
- * A result is false for any other line, and for one that does not apply to this host. */
+/* An earlier bridge of this segment may have aged the usage already, so only the first one notes
+ * the time for checkpoint_age_by_downtime(). */
+static void apply_time_line(struct daemon *daemon, line_numbers *number) {
+    const bool is_first_bridge = daemon->persistent.generation == 1;
 
-/* Read when the file was written, for checkpoint_age_by_downtime(). */
+    daemon->checkpoint.loaded_time =
+        is_first_bridge ? valid_wall_time((*number)[WALL_TIME_SECONDS]) : 0;
+}
+
+static void apply_unaged_line(struct checkpoint *checkpoint, line_numbers *number,
+                              const struct reading *reading) {
+    checkpoint->loaded_time = valid_wall_time((*number)[UNAGED_SECONDS]);
+    checkpoint->loaded_at = (uint64_t)time_ms_ago((*number)[UNAGED_MS] + reading->elapsed_ms);
+    checkpoint->loaded_unaged = true;
+}
+
+/* Begin the assumption of a lost state. The lines "assume-up-to" and "holder" add to it. */
+static void apply_homes_line(struct control_assumed *assumed, line_numbers *number,
+                             const struct reading *reading) {
+    assumed->base_shares = true;
+    assumed->base_shares_since = time_ms_ago((*number)[HOMES_MS] + reading->elapsed_ms);
+    assumed->no_overrides = (*number)[HOMES_PLAIN] == 1;
+    assumed->base_shares_up_to = 0;
+    assumed->holders.count = 0;
+}
+
+/* The line "unknown" is meant for the next segment, unless the operator says that nothing was sent.
+ */
+static bool unknown_line_applies(const struct reading *reading) {
+    return !reading->same_segment && !reading->nothing_was_sent;
+}
+
+static void apply_unknown_line(struct control_assumed *assumed, line_numbers *number,
+                               const struct reading *reading) {
+    const int64_t since = time_ms_ago((*number)[UNKNOWN_MS] + reading->elapsed_ms);
+
+    checkpoint_assume_base_shares(assumed, since, valid_seconds((*number)[UNKNOWN_SECONDS]));
+}
+
+static void apply_stated_line(struct control_assumed *assumed, line_numbers *number,
+                              const struct reading *reading) {
+    control_record_stated_usage(assumed, (*number)[STATED_HASH],
+                                time_ms_ago((*number)[STATED_MS] + reading->elapsed_ms));
+}
+
+static void apply_holder_line(struct share_holders *holders, line_numbers *number) {
+    holders->hash[holders->count] = (*number)[HOLDER_HASH];
+    holders->quarantined[holders->count++] = (*number)[HOLDER_QUARANTINED] != 0;
+}
+
+/* The next three functions each dispatch one group of header lines, and parse them into `number`.
+ * A result says whether the line was applied. One that was not matches no other group either. */
+
+/* Read when the file was written. */
 static bool read_wall_time_line(struct daemon *daemon, const char *line, line_numbers *number,
                                 const struct reading *reading) {
-    struct checkpoint *checkpoint = &daemon->checkpoint;
-
     if (parse_header_line(line, "time", *number)) {
-        /* An earlier bridge of this segment may have aged the usage already. */
-        const bool is_first_bridge = daemon->persistent.generation == 1;
-        checkpoint->loaded_time =
-            is_first_bridge ? valid_wall_time((*number)[WALL_TIME_SECONDS]) : 0;
+        apply_time_line(daemon, number);
         return true;
     }
     if (parse_header_line(line, "unaged", *number) && daemon->conf->clustered) {
-        checkpoint->loaded_time = valid_wall_time((*number)[UNAGED_SECONDS]);
-        checkpoint->loaded_at = (uint64_t)time_ms_ago((*number)[UNAGED_MS] + reading->elapsed_ms);
-        checkpoint->loaded_unaged = true;
+        apply_unaged_line(&daemon->checkpoint, number, reading);
         return true;
     }
     return false;
@@ -242,31 +294,23 @@ static bool read_assumption_line(struct control_assumed *assumed, const char *li
         return true;
     }
     if (parse_header_line(line, "assume-homes", *number)) {
-        assumed->base_shares = true;
-        assumed->base_shares_since = time_ms_ago((*number)[HOMES_MS] + reading->elapsed_ms);
-        assumed->no_overrides = (*number)[HOMES_PLAIN] == 1;
-        assumed->base_shares_up_to = 0;
-        holders->count = 0;
+        apply_homes_line(assumed, number, reading);
         return true;
     }
     if (parse_header_line(line, "assume-up-to", *number)) {
         assumed->base_shares_up_to = valid_seconds((*number)[UP_TO_SECONDS]);
         return true;
     }
-    if (parse_header_line(line, "unknown", *number) && !reading->same_segment &&
-        !reading->nothing_was_sent) {
-        const int64_t since = time_ms_ago((*number)[UNKNOWN_MS] + reading->elapsed_ms);
-        checkpoint_assume_base_shares(assumed, since, valid_seconds((*number)[UNKNOWN_SECONDS]));
+    if (parse_header_line(line, "unknown", *number) && unknown_line_applies(reading)) {
+        apply_unknown_line(assumed, number, reading);
         return true;
     }
     if (parse_header_line(line, "stated", *number)) {
-        control_record_stated_usage(assumed, (*number)[STATED_HASH],
-                                    time_ms_ago((*number)[STATED_MS] + reading->elapsed_ms));
+        apply_stated_line(assumed, number, reading);
         return true;
     }
     if (parse_header_line(line, "holder", *number) && holders->count < CONF_MEMBERS_MAX) {
-        holders->hash[holders->count] = (*number)[HOLDER_HASH];
-        holders->quarantined[holders->count++] = (*number)[HOLDER_QUARANTINED] != 0;
+        apply_holder_line(holders, number);
         return true;
     }
     return false;
@@ -308,6 +352,17 @@ static void read_header_line(struct daemon *daemon, const char *line, struct rea
     }
 }
 
+/* Return the length in seconds that a quota's window must exceed for this line to be restored. */
+static uint64_t window_to_exceed_s(const struct usage_line *line, const struct reading *reading) {
+    enum { ANY_WINDOW = 0 };
+    _Static_assert(AGE_IN_CLUSTER == ANY_WINDOW, "a member restores all quotas");
+
+    if (line->later || reading->same_segment) {
+        return ANY_WINDOW;
+    }
+    return reading->age; /* no window exceeds AGE_UNUSABLE */
+}
+
 /* Count the usage of one line in the segment, aged by the time since its record was written. */
 static void restore_usage_line(struct daemon *daemon, struct usage_line *line,
                                struct reading *reading) {
@@ -321,7 +376,7 @@ static void restore_usage_line(struct daemon *daemon, struct usage_line *line,
     if (reading->same_segment && usage->assumptions == 0) {
         return;
     }
-    if (line->later && !age_is_usable(reading->age)) {
+    if (line->later && !checkpoint_age_is_usable(reading->age)) {
         return;
     }
 
@@ -332,8 +387,8 @@ static void restore_usage_line(struct daemon *daemon, struct usage_line *line,
         usage->assumed[i].ms += reading->elapsed_ms;
     }
 
-    const uint64_t age = line->later || reading->same_segment ? 0 : reading->age;
-    if (!control_rate_restore_usage(daemon->control, usage, age)) {
+    const uint64_t above_s = window_to_exceed_s(line, reading);
+    if (!control_rate_restore_usage(daemon->control, usage, above_s)) {
         reading->dropped++;
     }
 }
@@ -362,10 +417,17 @@ static void note_dropped_counters(struct daemon *daemon) {
               NULL);
 }
 
+/* Set the age of the next record. Its line "clock" may still replace `elapsed_ms`. */
+static void begin_record(const struct daemon *daemon, const struct state_record *record,
+                         struct reading *reading) {
+    reading->age = checkpoint_record_age_s(daemon, record);
+    reading->elapsed_ms = elapsed_ms_for_age(reading->age);
+}
+
 /* Restore the usage and the assumptions of all records, and add the faults that the file reveals.
  * This overwrites the newlines in the text of the file. */
-static void read_records(struct daemon *daemon, const struct state_records *file,
-                         bool nothing_was_sent) {
+static void checkpoint_restore_records(struct daemon *daemon, const struct state_records *file,
+                                       bool nothing_was_sent) {
     struct checkpoint *checkpoint = &daemon->checkpoint;
     struct reading reading = {.is_last_record = true, .nothing_was_sent = nothing_was_sent};
 
@@ -375,8 +437,7 @@ static void read_records(struct daemon *daemon, const struct state_records *file
     size_t i = file->count;
     while (i > 0) {
         i--;
-        reading.age = record_age_seconds(daemon, &file->record[i]);
-        reading.elapsed_ms = elapsed_ms_for_age(reading.age);
+        begin_record(daemon, &file->record[i], &reading);
 
         char *writable_text = file->whole + (file->record[i].text - file->whole);
         read_record(daemon, writable_text, &reading);
@@ -456,8 +517,9 @@ static int load_file(struct daemon *daemon, struct state_records *file, char *er
 static void note_if_nothing_was_sent(struct daemon *daemon, int loaded,
                                      const struct state_record *last, bool nothing_was_sent) {
     /* What this segment has sent says nothing about the time before it. */
-    const bool has_no_earlier_usage = loaded == STATE_LOAD_MISSING || loaded == STATE_DAMAGED ||
-                                      (last != NULL && is_this_segment(daemon, last->digest));
+    const bool has_no_earlier_usage =
+        loaded == STATE_LOAD_MISSING || loaded == STATE_DAMAGED ||
+        (last != NULL && checkpoint_is_this_segment(daemon, last->digest));
 
     if (!has_no_earlier_usage || daemon->conf->clustered) {
         return;
@@ -467,31 +529,35 @@ static void note_if_nothing_was_sent(struct daemon *daemon, int loaded,
     }
 }
 
+/* Return the length above which a single host knows the usage of a window. The file was written up
+ * to age_s + CLOCK_SLACK_S ago, and covers the first waited_s of that time. What workers have sent
+ * in the rest is unknown. */
+static uint64_t known_windows_above_s(uint64_t age_s, uint64_t waited_s) {
+    if (age_s + CLOCK_SLACK_S > waited_s) {
+        return age_s + CLOCK_SLACK_S - waited_s;
+    }
+    return KNOWN_WINDOWS_ALL;
+}
+
 /* Count the stored usage. On a single host, also report to the workers for which windows it is
  * complete. */
 static void restore_usage(struct daemon *daemon, const struct state_records *file,
                           const struct state_record *last, bool nothing_was_sent) {
-    const uint64_t age = record_age_seconds(daemon, last);
-    const bool is_dated_single_host = !daemon->conf->clustered && age_is_usable(age);
+    const uint64_t age = checkpoint_record_age_s(daemon, last);
+    const bool is_dated_single_host = !daemon->conf->clustered && checkpoint_age_is_usable(age);
     /* Without the line "boot", workers have waited for a bridge only for one window. */
     const uint64_t waited_s = strncmp(last->text, "boot ", sizeof "boot " - 1) == 0 ? GONE_S : 0;
 
     if (!is_dated_single_host) {
-        read_records(daemon, file, nothing_was_sent);
+        checkpoint_restore_records(daemon, file, nothing_was_sent);
         return;
     }
 
     /* Workers must wait for the bridge before the usage is restored, or none of that usage is
      * remembered. */
     checkpoint_make_workers_await_bridge(daemon, KNOWN_WINDOWS_UNCHANGED);
-    read_records(daemon, file, nothing_was_sent);
-
-    /* The file was written up to age + SLACK_S ago, and covers the first waited_s of that time.
-     * What workers have sent in the rest is unknown, so the usage is known only for windows that
-     * are longer than that rest. If there is no rest, it is known for all. */
-    const uint64_t known_above_s =
-        age + SLACK_S > waited_s ? age + SLACK_S - waited_s : KNOWN_WINDOWS_ALL;
-    checkpoint_make_workers_await_bridge(daemon, known_above_s);
+    checkpoint_restore_records(daemon, file, nothing_was_sent);
+    checkpoint_make_workers_await_bridge(daemon, known_windows_above_s(age, waited_s));
 }
 
 int checkpoint_load(struct daemon *daemon, bool nothing_was_sent, char *error, size_t error_size) {
