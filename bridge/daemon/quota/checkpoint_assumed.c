@@ -21,7 +21,8 @@ enum {
     /* The allowance for counters without a line ends after this time unless it is renewed, because
      * a bridge of an earlier version may have taken over. */
     UNLISTED_MS = 60000,
-    /* As rate_unlisted.crashes: quotas whose window reaches back to a fault must wait. */
+    /* As rate_unlisted.crashes: quotas whose window reaches back to a fault must wait. It is also
+     * the count if no configured window has a crash, and then none of them reaches back to one. */
     WAIT_FOR_BRIDGE = 0,
     /* As base_shares_up_to: the assumption holds under windows of any length. */
     ALL_WINDOWS = 0,
@@ -37,6 +38,9 @@ bool checkpoint_is_frozen(const struct daemon *daemon) {
            !conf_member_holds_shares(&pending->member[pending->self]);
 }
 
+/* This asks about the windows that are configured now. A lost state is forgotten only when no
+ * window that could be configured counts it, so it may be remembered after this has become false.
+ */
 bool checkpoint_assumes_base_shares(const struct daemon *daemon) {
     const struct control_assumed *assumed = &daemon->checkpoint.assumed;
     const struct conf *committed = daemon->configs.committed.conf;
