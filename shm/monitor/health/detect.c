@@ -6,13 +6,20 @@
  *
  * The bridge calls problems_detect_in_segment() for its own node, and publishes the problems of the
  * whole cluster in its status file. Commands call problems_detect(), which starts from that file,
- * and checks the segment itself where the file is missing or not enough. So a problem can be added
- * twice; the list merges the two entries. problems_detect() checks:
+ * and checks the segment itself where the file is missing or not enough. Its sources, in order:
  *
- *     slots and sockets, the gate, reports, the segment, drains   always
- *     the host's mail servers and files                           on request, without a status file
- *     all of problems_detect_in_segment()                         unless status_file_is_enough()
- *     in a cluster: the bridge, the session and silent members    unless the bridge waits to start
+ *     add_slot_and_socket_problems()    always
+ *     add_problems_from_status_file()   always
+ *     add_local_state_problems()        always
+ *     add_slow_host_problems()          on request, without a status file
+ *     problems_detect_in_segment()      unless status_file_is_enough(); repeats the first and third
+ *     add_drained_node_notes()          always
+ *     add_bridge_problems()             unless the bridge waits to start
+ *
+ * So a problem can be added twice. The list then keeps the texts of the first entry (what, cost,
+ * advice and command), the worse level, the earlier `since` and the longer wait. As an exception,
+ * waiting mail replaces an override of the same counter. A check that must supply the texts
+ * therefore comes early, and any later one can raise the level.
  *
  * Some checks also look beyond the snapshot, at the host's processes and files, or for systemd.
  *
@@ -48,6 +55,16 @@ static int64_t wall_time_ms_ago(int64_t ms) {
 
 static bool is_listed(struct problem_list *list, const char *kind) {
     return problem_list_find(list, kind, /* node = */ NULL, /* about = */ NULL) != NULL;
+}
+
+/* These two are the only facts that checks read back from the list. They come from the counters or
+ * from the status file, and so are false until those have been added. */
+static bool lists_waiting_mail(struct problem_list *list) {
+    return is_listed(list, PROBLEM_WAITS);
+}
+
+static bool lists_bridge_waiting_to_start(struct problem_list *list) {
+    return is_listed(list, "start-waits");
 }
 
 /* ---- this node ---- */
@@ -294,12 +311,11 @@ static void add_bypass_problem(const json_t *found, struct problem_list *out) {
 }
 
 /* Add slots without a connection. A mail server that sends through a proxy has these for a while,
- * so warn only of those that are stuck while mail waits. That is known only if `out` already has
- * the PROBLEM_WAITS entries. */
+ * so warn only of those that are stuck while mail waits. Otherwise this is a note. */
 static void add_idle_slots_problem(const json_t *found, struct problem_list *out) {
     const json_t *idle = json_object_get(found, "idle");
     const int64_t count = field_number(idle, "count");
-    const bool mail_waits = is_listed(out, PROBLEM_WAITS);
+    const bool mail_waits = lists_waiting_mail(out);
     char processes[PROCESSES_TEXT_BYTES];
     char cost[PROBLEM_PART_MAX];
     const struct problem_facts facts = {
@@ -333,6 +349,20 @@ static void add_counter_problems(const struct snapshot *snapshot, int64_t warn_a
     }
 }
 
+/* Add connections without a slot, and slots without a connection. */
+static void add_slot_and_socket_problems(const struct snapshot *snapshot,
+                                         struct problem_list *out) {
+    add_bypass_problem(snapshot->without_slot, out);
+    add_idle_slots_problem(snapshot->without_slot, out);
+}
+
+/* Add the problems of the gate, of the holders' reports and of the segment. */
+static void add_local_state_problems(const struct snapshot *snapshot, struct problem_list *out) {
+    problems_detect_in_gate(&snapshot->gate, out);
+    problems_detect_in_mail_reports(&snapshot->reports, out);
+    add_segment_problems(snapshot, out);
+}
+
 void problems_detect_in_segment(const struct snapshot *snapshot, int64_t warn_after_ms,
                                 struct problem_list *out) {
     add_counter_problems(snapshot, warn_after_ms, out);
@@ -345,11 +375,8 @@ void problems_detect_in_segment(const struct snapshot *snapshot, int64_t warn_af
     problem_add_if_all_mail_is_held(snapshot, out);
     add_blocking_receiver_problems(snapshot, out);
     add_pace_notes(snapshot, out);
-    add_bypass_problem(snapshot->without_slot, out);
-    add_idle_slots_problem(snapshot->without_slot, out);
-    problems_detect_in_gate(&snapshot->gate, out);
-    problems_detect_in_mail_reports(&snapshot->reports, out);
-    add_segment_problems(snapshot, out);
+    add_slot_and_socket_problems(snapshot, out); /* after the counters, for lists_waiting_mail() */
+    add_local_state_problems(snapshot, out);
 }
 
 /* ---- the cluster ---- */
@@ -478,6 +505,21 @@ static bool status_file_is_enough(const struct snapshot *snapshot, bool bridge_w
            !bridge_waits_to_start;
 }
 
+static void add_slow_host_problems(const struct snapshot *snapshot, struct problem_list *out) {
+    host_check_mail_servers(snapshot->segment.stat.path, snapshot, out);
+    host_check_files(snapshot, /* is_confined = */ true, out);
+}
+
+/* Add what follows from a bridge that does not run, or does not reach the others. */
+static void add_bridge_problems(const struct snapshot *snapshot, struct problem_list *out) {
+    if (snapshot->unserved_quota[0] != '\0') {
+        add_quota_needs_bridge_problem(snapshot->unserved_quota, out);
+    }
+    if (snapshot->segment.stat.clustered) {
+        add_cluster_problems(snapshot, out);
+    }
+}
+
 void problems_detect(const struct snapshot *snapshot, int64_t warn_after_ms,
                      struct problem_list *out) {
     const struct slotshare_segment_stat *stat = &snapshot->segment.stat;
@@ -486,32 +528,24 @@ void problems_detect(const struct snapshot *snapshot, int64_t warn_after_ms,
     out->name = snapshot->name;
     out->directory = snapshot->directory;
 
-    /* These precede the bridge's entries, because the list keeps the first text of a problem, and a
-     * command that runs as root knows more about programs than the bridge. */
-    add_bypass_problem(snapshot->without_slot, out);
-    add_idle_slots_problem(snapshot->without_slot, out);
-
+    /* These go first to supply the texts: a command that runs as root knows more about programs
+     * than the bridge. No waiting mail is listed yet, so idle slots begin as a note. The bridge's
+     * entry or problems_detect_in_segment() can raise that to a warning. */
+    add_slot_and_socket_problems(snapshot, out);
     add_problems_from_status_file(snapshot, warn_after_ms, out);
-    problems_detect_in_gate(&snapshot->gate, out);
-    problems_detect_in_mail_reports(&snapshot->reports, out);
-    add_segment_problems(snapshot, out);
+    add_local_state_problems(snapshot, out);
 
-    /* If a bridge runs, it makes these slow checks. */
+    /* If a bridge runs, it makes the slow checks. */
     if (snapshot->checks_host && snapshot->status_file == NULL) {
-        host_check_mail_servers(stat->path, snapshot, out);
-        host_check_files(snapshot, /* is_confined = */ true, out);
+        add_slow_host_problems(snapshot, out);
     }
 
-    const bool bridge_waits_to_start = is_listed(out, "start-waits");
+    const bool bridge_waits_to_start = lists_bridge_waiting_to_start(out);
     if (!status_file_is_enough(snapshot, bridge_waits_to_start)) {
         problems_detect_in_segment(snapshot, warn_after_ms, out);
     }
     add_drained_node_notes(snapshot, out);
-    if (snapshot->unserved_quota[0] != '\0' && !bridge_waits_to_start) {
-        add_quota_needs_bridge_problem(snapshot->unserved_quota, out);
-    }
-
-    if (stat->clustered && !bridge_waits_to_start) {
-        add_cluster_problems(snapshot, out);
+    if (!bridge_waits_to_start) {
+        add_bridge_problems(snapshot, out);
     }
 }
