@@ -3,14 +3,21 @@
  * Merge the reports of all hosts (report.h) into the table of mail. A report has a *row* of mail
  * for each limit. mail_table_merge() takes these steps:
  *
- * - Add up the rows of the same name from all hosts.
- * - Estimate the *drain time* of each row, after which its backlog will be gone, from what its
- *   rate limits allow.
- * - Leave out *minor* rows, which only repeat the mail of others. This goes by the queued mail as
- *   it was reported, which the next step can lower.
- * - Finish the estimate with each row's *pace*, the speed at which its mail really leaves.
- * - Join the rows that differ only in their source address.
- * - Sort the rows, and write the first ones as JSON.
+ * 1. Add up the rows of the same name from all hosts.
+ * 2. Estimate the *drain time* of each row, after which its backlog will be gone, from what its
+ *    rate limits allow. Find the senders that flood.
+ * 3. Choose the rows to show, without *minor* ones, which only repeat the mail of others.
+ * 4. Subtract the mail that a row repeats from others.
+ * 5. Finish the estimate with each row's *pace*, the speed at which its mail really leaves.
+ * 6. Join the rows that differ only in their source address.
+ * 7. Sort the rows by backlog and `name`, and write the first ones as JSON.
+ *
+ * The order matters, because three fields of struct merged_row are refined on the way:
+ *
+ *     field         at first                      then
+ *     mail.queued   as the hosts have reported    4: without repeats (no other figure is lowered)
+ *     drain_s       2: what rate limits need      5: also what the pace needs
+ *     shown_as      3: show_row(), or hidden      6: show_as_sum(), or hide_row() if added to a sum
  */
 #include "shm/monitor/mail/table.h"
 
@@ -173,17 +180,30 @@ static void apply_rate_limit(struct merged_rows *rows, struct merged_row *row,
     row->is_paused |= must_wait && !is_small_part && rate->window_s >= MINUTE_S;
 }
 
-/* A sender floods if its mail needs more than a further window, and more than a minute. */
+/* Return the events that a row's queued and retrying mail will cost under a rate limit. */
+static int64_t waiting_events(const struct merged_row *row, const struct mail_rate *rate) {
+    if (rate->counts_recipients) {
+        return row->mail.recipients + row->mail.retrying_recipients;
+    }
+    return row->mail.queued + row->mail.retrying;
+}
+
+/* Return whether `excess` events need more than a window, and more than a minute. They need
+ * excess / limit windows. From a minute up, the test is excess > limit; for a shorter window, it is
+ * excess / limit * window > a minute. Both are multiplied out, to stay in integers. */
+static bool outlasts_window_and_minute(int64_t excess, int64_t limit, int64_t window_s) {
+    return excess * MIN(MINUTE_S, window_s) > limit * MINUTE_S;
+}
+
+/* A sender floods if the mail beyond what its limit has left will wait long. */
 static bool sender_floods(const struct merged_row *row, const struct mail_rate *rate) {
     const int64_t limit = rate->limit;
     const int64_t left = MAX(0, limit - rate->used);
-    const int64_t window_s = MIN(MINUTE_S, rate->window_s);
-    const int64_t waiting = rate->counts_recipients
-                                ? row->mail.recipients + row->mail.retrying_recipients
-                                : row->mail.queued + row->mail.retrying;
+    const int64_t window_s = rate->window_s;
+    const int64_t waiting = waiting_events(row, rate);
 
     return counter_is_of_sender(row->name) && limit > 0 &&
-           (waiting - left) * window_s > limit * MINUTE_S;
+           outlasts_window_and_minute(waiting - left, limit, window_s);
 }
 
 static void estimate_drain_time_of_row(struct merged_rows *rows, const struct mail_report *report,
@@ -233,22 +253,29 @@ static bool needs_more_than_lifetime(const struct merged_row *row) {
     return !isinf(row->drain_s) && row->drain_s > (double)row->lifetime_s;
 }
 
-/* Until this call, mail.queued is the sum that the hosts have reported. Afterwards, it lacks the
- * mail that this row only repeats from others. */
 static void subtract_repeated_mail(struct merged_row *row) {
     row->mail.queued = MAX(0, row->mail.queued - row->mail.repeated);
 }
 
-static void finish_estimate(struct merged_row *row) {
-    enum { SETTLED_S = 3600 }; /* the pace of a backlog of this age is trusted */
-
-    subtract_repeated_mail(row);
-
-    /* What rate limits allow is certain, but the pace of a young backlog says little. */
+/* What rate limits allow is certain, so it counts at any age of the backlog. */
+static void judge_lifetime_by_limits(struct merged_row *row) {
     row->outlives_queue |= needs_more_than_lifetime(row);
-    apply_pace(row);
+}
+
+/* The pace of a young backlog says little, so it counts only for a settled one. */
+static void judge_lifetime_by_pace(struct merged_row *row) {
+    enum { SETTLED_S = 3600 };
     const bool is_settled = row->mail.oldest_s >= MIN(SETTLED_S, row->lifetime_s / 4);
+
     row->outlives_queue |= is_settled && needs_more_than_lifetime(row);
+}
+
+/* Steps 4 and 5 of the head comment. */
+static void finish_estimate(struct merged_row *row) {
+    subtract_repeated_mail(row);
+    judge_lifetime_by_limits(row);
+    apply_pace(row);
+    judge_lifetime_by_pace(row);
 }
 
 static json_t *empty_in_ms_json(const struct merged_row *row) {
@@ -297,8 +324,16 @@ static void hide_row(struct merged_row *row) {
     row->shown_as[0] = '\0';
 }
 
-/* Does the row have a limit of its own under this name, and not just stand for a sum of addresses?
- */
+static void show_row(struct merged_row *row) {
+    (void)snprintf(row->shown_as, sizeof row->shown_as, "%s", row->name);
+}
+
+/* Make the row of a receiver's first address the sum of all. It keeps its `name`. */
+static void show_as_sum(struct merged_row *row, const char receiver[SLOTSHARE_COUNTER_MAX + 1]) {
+    memcpy(row->shown_as, receiver, sizeof row->shown_as);
+}
+
+/* Return whether the row shown as `receiver` has that name from show_row(), not show_as_sum(). */
 static bool is_limit_of_all_addresses(const struct merged_row *row, const char *receiver) {
     return strcmp(row->name, receiver) == 0;
 }
@@ -312,9 +347,9 @@ static struct merged_row *find_shown_row(struct merged_rows *rows, const char *n
     return NULL;
 }
 
-/* Set `shown_as` of the rows that the table shows. A minor row is shown only if its mail is stuck,
+/* A minor row is shown only if its mail is stuck,
  * and no other row shows stuck mail. */
-static void name_rows_that_matter(struct merged_rows *rows) {
+static void choose_rows_to_show(struct merged_rows *rows) {
     bool shows_stuck = false;
     for (const struct merged_row *row = rows->row; row < rows->row + rows->count; row++) {
         shows_stuck |= row->mail.stuck_s > 0 && !mail_row_is_minor(row->rank, row->mail.queued);
@@ -326,7 +361,7 @@ static void name_rows_that_matter(struct merged_rows *rows) {
         }
         if (!mail_row_is_minor(row->rank, row->mail.queued) ||
             (row->mail.stuck_s > 0 && !shows_stuck)) {
-            (void)snprintf(row->shown_as, sizeof row->shown_as, "%s", row->name);
+            show_row(row);
         }
     }
 }
@@ -362,8 +397,8 @@ static void add_up_addresses(struct merged_rows *rows) {
         }
 
         struct merged_row *sum = find_shown_row(rows, receiver);
-        if (sum == NULL) { /* the first address becomes the row of the sum */
-            memcpy(row->shown_as, receiver, sizeof receiver);
+        if (sum == NULL) {
+            show_as_sum(row, receiver);
         } else if (!is_limit_of_all_addresses(sum, receiver)) {
             add_address(sum, row);
             hide_row(row);
@@ -494,7 +529,7 @@ json_t *mail_table_merge(const struct mail_host *host, size_t hosts) {
         estimate_drain_times(rows, host[i].reports);
     }
 
-    name_rows_that_matter(rows);
+    choose_rows_to_show(rows);
     for (size_t i = 0; i < rows->count; i++) {
         finish_estimate(&rows->row[i]);
     }
