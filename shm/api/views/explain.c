@@ -39,6 +39,9 @@
  * than the interval of a bridge or a waiter, so it costs nothing while one of them runs. */
 enum { RECLAIM_MS = 1000 };
 
+/* A time to wait that is not known. */
+#define WAIT_UNKNOWN_MS UINT64_MAX
+
 /* ---- full tables ---- */
 
 /* Return whether this process could get a slot record from a chunk. A chunk belongs to one
@@ -125,17 +128,22 @@ static uint64_t delay_behind_large_message_ms(const struct segment *segment, uin
     const uint64_t claimant_ms = rate_peek_wait_ms(segment, index, claimed, clock_boot(), &in_use);
     const uint64_t both_ms =
         rate_peek_wait_ms(segment, index, claimed + events, clock_boot(), &in_use);
-    if (claimant_ms == UINT64_MAX) {
+    if (claimant_ms == WAIT_UNKNOWN_MS) {
         return 0;
     }
     return MIN(both_ms, claimant_ms + RATE_CLAIM_MS);
 }
 
-/* Describe a limit, its counter, and whether it has a free slot.
+/* Describe a limit, its counter, and whether it has a free slot. Also set question->yields if its
+ * next slot is for a binding with priority. For out->retry_ms, the first line that applies decides:
  *
- * out->retry_ms is 0 if the caller need not wait for a time, and UINT64_MAX if no time is known.
- * It comes from the window of a rate limit (step 3). Closed hours replace that value, and a message
- * that is larger than the share can replace both (step 4). */
+ *     the message exceeds the share, and either can      WAIT_UNKNOWN_MS: the share or the
+ *         never fit or gets 0 from the lines below       limit must change first
+ *     its hours have closed the limit                    the time until they open
+ *     a rate limit with a counter                        the wait of step 3
+ *     a rate limit without one                           rate_wait_ms_of_new_counter()
+ *     a limit of connections                             0
+ */
 static int explain_limit(struct question *question, const struct ruleset_match *match,
                          struct slotshare_limit *out, struct decision_facts *facts) {
     const struct readonly_view *view = &question->view;
@@ -225,7 +233,7 @@ static int explain_limit(struct question *question, const struct ruleset_match *
     out->observed = (cap & CAP_OBSERVE) != 0;
     if (facts->events > 1 && out->share != SLOTSHARE_UNLIMITED && (int)facts->events > out->share &&
         (out->retry_ms == 0 || facts->too_small)) {
-        out->retry_ms = UINT64_MAX;
+        out->retry_ms = WAIT_UNKNOWN_MS;
     }
 
     /* 5. The verdict. A limit that is only observed admits even without room. */
@@ -482,7 +490,8 @@ static int look_up_limit_details(const struct segment *segment, const char *coun
         return SLOTSHARE_OK;
     }
 
-    /* A rate limit can also wait for the bridge's checkpoint, or be claimed by a larger message. */
+    /* A rate limit can also wait for the bridge's checkpoint, or be claimed by a larger message.
+     * Unlike explain_limit(), this knows no message, and asks for a single event. */
     const uint64_t wait_ms =
         exists ? rate_peek_wait_ms(segment, index, /* count = */ 1, clock_boot(), &in_use)
                : rate_wait_ms_of_new_counter(segment, match.seconds, clock_boot());
