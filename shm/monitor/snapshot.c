@@ -143,11 +143,36 @@ static void find_retry_time(struct reading *reading, const char *counter, struct
     }
 }
 
+/* The states of a counter's delay. track_waiting_mail() moves between them at each reading.
+ *
+ *     state     totals->held_since   row->held_since   entered when
+ *     none      0                    0                 the limit is only observed, has no waiters
+ *                                                      or refusals, or a gap has outlasted GAP_S
+ *     delayed   the delay's start    the same          a process waits, or mail was deferred
+ *     gap       the delay's start    0                 neither holds, and deferred mail no longer
+ *                                                      waits; a new delay continues the old one
+ */
+static bool remembers_delay(const struct counter_totals *totals) {
+    return totals->held_since != 0;
+}
+
+static void forget_delay(struct counter_totals *totals) {
+    totals->held_since = 0;
+}
+
+static bool cannot_delay_mail(const struct slotshare_counter_stat *stat) {
+    return stat->observed || (stat->waiting == 0 && stat->refusals == 0);
+}
+
+static bool is_first_reading(const struct reading *reading) {
+    return reading->elapsed_ms == 0;
+}
+
 /* Record that a process waits for the counter now, or that mail has just been deferred. A new
  * delay dates from when the longest waiter began. */
 static void begin_or_continue_delay(struct counter_totals *totals,
                                     const struct slotshare_counter_stat *stat, uint32_t now) {
-    if (totals->held_since == 0) {
+    if (!remembers_delay(totals)) {
         const uint32_t waited_s = stat->waiting > 0 ? (uint32_t)(stat->longest_wait_ms / 1000) : 0;
         totals->held_since = now - waited_s;
     }
@@ -158,7 +183,7 @@ static void begin_or_continue_delay(struct counter_totals *totals,
  * goes on. */
 static void forget_delay_after_gap(struct counter_totals *totals, uint32_t now) {
     if (now - totals->held_last > GAP_S) {
-        totals->held_since = 0;
+        forget_delay(totals);
     }
 }
 
@@ -176,14 +201,14 @@ static void show_delay_in_row(struct reading *reading, const struct slotshare_co
 static void track_waiting_mail(struct reading *reading, const struct slotshare_counter_stat *stat,
                                bool was_deferred, struct counter_totals *totals,
                                struct counter_row *row) {
-    if (stat->observed || (stat->waiting == 0 && stat->refusals == 0)) {
-        totals->held_since = 0;
+    if (cannot_delay_mail(stat)) {
+        forget_delay(totals);
         return;
     }
 
     const uint32_t now = (uint32_t)time(NULL);
     bool deferred = was_deferred;
-    if (reading->elapsed_ms == 0) {
+    if (is_first_reading(reading)) {
         deferred = exhausted_rate_defers_mail(reading->out, stat);
     }
     if (deferred) {
@@ -203,9 +228,9 @@ static void track_waiting_mail(struct reading *reading, const struct slotshare_c
 /* Set the row's rates and what it says about waiting mail, and store the counter's totals for
  * the next reading. Return true if the last reading had this counter, too, and slots were
  * requested since. */
-static bool compare_with_last_reading(struct reading *reading,
-                                      const struct slotshare_counter_stat *stat,
-                                      struct counter_row *row) {
+static bool compare_and_store_totals(struct reading *reading,
+                                     const struct slotshare_counter_stat *stat,
+                                     struct counter_row *row) {
     row->would_refuse_rate = SNAPSHOT_UNKNOWN;
     row->refusals_rate = SNAPSHOT_UNKNOWN;
     row->takes_rate = SNAPSHOT_UNKNOWN;
@@ -235,7 +260,7 @@ static bool compare_with_last_reading(struct reading *reading,
     track_waiting_mail(reading, stat, deferred, &now, row);
     reading->reader->before[stat->index] = now;
 
-    if (!known || reading->elapsed_ms == 0) {
+    if (!known || is_first_reading(reading)) {
         return false;
     }
     return now.takes != before.takes || now.refusals != before.refusals;
@@ -286,7 +311,7 @@ static int visit_counter(const struct slotshare_counter_stat *stat,
     /* A counter is active if its slots were requested since the last reading, or are used or
      * awaited now. The comparison must come first: it also stores the totals for the next reading.
      */
-    bool is_of_interest = compare_with_last_reading(reading, stat, &draft) || stat->in_use > 0 ||
+    bool is_of_interest = compare_and_store_totals(reading, stat, &draft) || stat->in_use > 0 ||
                           stat->waiting > 0 || stat->cluster_in_use > 0;
 
     /* These steps need every counter, also those that get no row. */
