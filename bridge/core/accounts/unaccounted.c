@@ -14,7 +14,7 @@
  *     events of former members            a commit                     they leave the window
  *     events that no member has reported  creation, or a commit        the same, or a report
  *
- * It falls in two places. A join moves that member's slots to its entry (coordinator/joins.c), and
+ * It falls in two places. A join moves that member's slots to its entry (join_holdings.c), and
  * account_lower_unaccounted() cuts it to what missing members can still have. For a rate limit,
  * that must wait while it may stand for unreported events. These predicates decide that:
  *
