@@ -5,8 +5,8 @@
  * During a listing, each message becomes `current`. If slotshare has deferred it, its reason
  * names its route, and it is counted in that class at once. Mail that Postfix has not tried yet
  * is collected in *groups* with the same domains of sender and recipients. When the listing
- * ends, the class of each group is guessed from `learned`, which remembers where mail with
- * those domains was last seen.
+ * ends, the class of each group is guessed from where mail with those domains was last seen
+ * (census_guess.c).
  *
  * A route's class follows from a *snapshot*, which is a reading of its limits from the library
  * (route.h). */
@@ -27,26 +27,16 @@
 #include "tools/adapters/postfix/watcher/base/connection.h"
 #include "tools/adapters/postfix/watcher/base/route.h"
 #include "tools/adapters/postfix/watcher/deliveries/job.h"
+#include "tools/adapters/postfix/watcher/queue/census_parts.h"
 #include "tools/adapters/postfix/watcher/queue/queue.h"
 
 enum {
-    CLASSES_MAX = 20000,
-    NAMES_MAX = 50000,           /* entries in each of `learned`, `listed_routes` and `retries` */
     FORGET_MS = 3600 * MS_PER_S, /* how long a class without mail is kept */
     DOMAINS_MAX = 16,            /* further recipient domains of one message are not counted */
 };
 
-#define ANY "*" /* stands for all domains */
-
-struct census census;
 static int64_t messages_in_listing, messages_in_last_listing;
 
-/* The class that mail with certain names was last seen in. */
-struct known_class {
-    struct keyed keyed;
-    uint64_t class_key; /* 0: no limits */
-};
-static struct table learned;       /* by the domains of sender and recipient; either can be ANY */
 static struct table listed_routes; /* by the names of a route, during one listing */
 
 /* Messages of this listing that name no route, and have the same domains. They are placed at its
@@ -63,15 +53,6 @@ struct group {
 };
 static struct table groups;
 
-/* A message that a receiver has deferred: see census_note_retry(). */
-struct retry {
-    struct keyed keyed; /* by its queue ID */
-    uint64_t class_key;
-    int64_t seen_at;
-    int64_t recipients; /* 0: no listing has had it yet */
-};
-static struct table retries;
-
 /* The message that is being listed. */
 static struct {
     char sender[NAME_BYTES], domain[DOMAINS_MAX][NAME_BYTES];
@@ -83,69 +64,7 @@ static struct {
     size_t class_count;
 } current;
 
-/* ---- classes ---- */
-
-/* The key of the limits omits those for senders, but these decide whether mail waits, too. */
-static uint64_t class_key(const struct route *route) {
-    return route->limits.key + route->limits.message_key;
-}
-
-static struct mail_class *find_class(uint64_t key) {
-    return table_find(&census.classes, key);
-}
-
-static struct mail_class *make_class(const struct route *route) {
-    if (table_count(&census.classes) >= CLASSES_MAX) {
-        return NULL;
-    }
-
-    struct mail_class *class = table_find_or_add(&census.classes, class_key(route), sizeof *class);
-    if (class != NULL) {
-        class->route = *route;
-        class->holding_id = limits_holding_id(&route->limits);
-    }
-    return class;
-}
-
-struct mail_class *census_class_of(const struct route *route) {
-    struct mail_class *class = find_class(class_key(route));
-    if (class == NULL && class_key(route) != 0) {
-        class = make_class(route);
-    }
-    if (class != NULL) {
-        class->used_at = now;
-    }
-    return class;
-}
-
 /* ---- which class a message will be in ---- */
-
-/* Store the class of a route under a key, in `learned` or `listed_routes`. A full table is
- * emptied. */
-static void remember_class(struct table *table, uint64_t key, const struct route *route) {
-    if (table_count(table) >= NAMES_MAX) {
-        table_clear(table);
-    }
-
-    struct known_class *known = table_find_or_add(table, key, sizeof *known);
-    if (known != NULL) {
-        known->class_key = class_key(route);
-    }
-}
-
-static uint64_t key_of_domains(uint64_t sender, uint64_t recipient) {
-    return 3 * sender + recipient; /* the factor makes the order matter */
-}
-
-/* Remember that mail between these domains takes this route, and make sure that its class
- * exists. */
-static void learn_class_of_domains(const char *sender_domain, const char *recipient_domain,
-                                   const struct route *route) {
-    (void)census_class_of(route);
-    remember_class(
-        &learned,
-        key_of_domains(limits_hash_name(sender_domain), limits_hash_name(recipient_domain)), route);
-}
 
 /* Learn from the current message, which takes this route. A next hop that is not the domain of
  * a recipient is a relay. Postfix tries each next hop soon, so mail for a domain that stays
@@ -153,32 +72,17 @@ static void learn_class_of_domains(const char *sender_domain, const char *recipi
 static void learn_class_from_current_message(const struct route *route) {
     for (size_t i = 0; i < current.domain_count; i++) {
         if (strcmp(current.domain[i], route->domain) == 0) {
-            learn_class_of_domains(current.sender, route->domain, route);
-            learn_class_of_domains(ANY, route->domain, route);
+            census_learn_class_of_domains(current.sender, route->domain, route);
+            census_learn_class_of_domains(ANY, route->domain, route);
             return;
         }
     }
 
     if (current.domain_count == 1) {
-        learn_class_of_domains(current.sender, current.domain[0], route);
+        census_learn_class_of_domains(current.sender, current.domain[0], route);
     }
-    learn_class_of_domains(current.sender, ANY, route);
-    learn_class_of_domains(ANY, ANY, route);
-}
-
-/* Look for the most specific pair of domains whose class is known. @return NULL: none */
-static const struct known_class *guess_class(uint64_t sender, uint64_t domain) {
-    const uint64_t any = limits_hash_name(ANY);
-    const uint64_t order[][2] = {{sender, domain}, {any, domain}, {sender, any}, {any, any}};
-
-    for (size_t i = 0; i < ARRAY_SIZE(order); i++) {
-        const struct known_class *known =
-            table_find(&learned, key_of_domains(order[i][0], order[i][1]));
-        if (known != NULL) {
-            return known;
-        }
-    }
-    return NULL;
+    census_learn_class_of_domains(current.sender, ANY, route);
+    census_learn_class_of_domains(ANY, ANY, route);
 }
 
 /* ---- mail that leaves ---- */
@@ -191,49 +95,13 @@ void census_note_sent(const struct route *route) {
 
     /* Learn from the first message of each second. */
     if (class->meter.sent_at == 0 || now / MS_PER_S != class->meter.sent_at / MS_PER_S) {
-        learn_class_of_domains(ANY, route->domain, route);
+        census_learn_class_of_domains(ANY, route->domain, route);
     }
 
     /* Until the next listing, assume that a message of average size has left the queue. */
     if (class->is_draining && class->queued.messages > 1) {
         class->queued.recipients -= class->queued.recipients / class->queued.messages;
         class->queued.messages--;
-    }
-}
-
-/* ---- mail that receivers defer ---- */
-
-void census_note_retry(const struct route *route, const char *queue_id) {
-    if (route->sender[0] == '\0' || table_count(&retries) >= NAMES_MAX) {
-        return;
-    }
-
-    struct retry *retry = table_find_or_add(&retries, table_key(0, queue_id), sizeof *retry);
-    if (retry != NULL) {
-        retry->class_key = class_key(route);
-        retry->seen_at = now;
-    }
-}
-
-static void note_listed_retry(const struct listed_message *message) {
-    struct retry *retry = table_find(&retries, table_key(0, message->queue_id));
-    if (retry != NULL && !message->is_held && !message->has_route_tag) {
-        retry->seen_at = now;
-        retry->recipients = (int64_t)json_array_size(json_object_get(message->line, "recipients"));
-    }
-}
-
-/* Add the retries to their classes, and forget those that the listing has not shown. */
-static void count_retries(int64_t listed_at) {
-    TABLE_FOREACH(struct retry, retry, &retries) {
-        struct mail_class *class = find_class(retry->class_key);
-        if (class == NULL || retry->seen_at < listed_at) {
-            table_delete(&retries, retry);
-        } else if (retry->recipients > 0) {
-            class->retrying.messages++;
-            class->retrying.recipients += retry->recipients;
-            class->used_at = now;
-        }
     }
 }
 
@@ -374,7 +242,7 @@ void census_note_message(const struct listed_message *message) {
     const bool is_in_deferred_queue = field_equals(message->line, "queue_name", "deferred");
 
     messages_in_listing++;
-    note_listed_retry(message);
+    census_note_listed_retry(message);
     set_current_message(message->line);
 
     if (message->is_active) {
@@ -412,7 +280,7 @@ static struct mail_class *register_listed_route(const struct deferral *deferral,
     struct route route;
     route_init_and_read_limits(&route, deferral->service, deferral->sender, deferral->domain,
                                deferral->host, /* recipients = */ 1);
-    remember_class(&listed_routes, key, &route);
+    census_remember_class(&listed_routes, key, &route);
 
     /* The snapshot also shows whether a reload has removed the limit that the mail waits for. */
     backlog_leave_former_limit(&route);
@@ -435,7 +303,7 @@ static struct mail_class *learn_route_once_per_listing(const struct deferral *de
     const uint64_t key = key_of_route_names(deferral);
     const struct known_class *known = table_find(&listed_routes, key);
     if (known != NULL) {
-        return find_class(known->class_key);
+        return census_find_class(known->class_key);
     }
     return register_listed_route(deferral, key);
 }
@@ -458,12 +326,12 @@ static void add_group_to_classes(const struct group *group) {
 
     clear_counted_classes();
     for (size_t i = 0; i < group->domain_count; i++) {
-        const struct known_class *known = guess_class(group->sender, group->domain[i].hash);
+        const struct known_class *known = census_guess_class(group->sender, group->domain[i].hash);
         if (known == NULL) {
             continue;
         }
 
-        struct mail_class *class = find_class(known->class_key);
+        struct mail_class *class = census_find_class(known->class_key);
         if (class != NULL) {
             is_known = true;
             mail.recipients = group->domain[i].recipients;
@@ -485,7 +353,7 @@ static void learn_classes_from_next_hops(void) {
     TAILQ_FOREACH(job, &jobs, link) {
         const struct route *route = route_of_job(job);
         if (route != NULL) {
-            learn_class_of_domains(ANY, route->domain, route);
+            census_learn_class_of_domains(ANY, route->domain, route);
         }
     }
 }
@@ -540,7 +408,7 @@ void census_end_listing(bool succeeded, int64_t began_at) {
         class->deferred = class->being_listed;
         class->retrying = (struct tally){0};
     }
-    count_retries(census.listed_at);
+    census_count_retries(census.listed_at);
 
     count_mail_with_guessed_routes();
     table_clear(&listed_routes);
