@@ -1,0 +1,270 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * The public calls with which an operator changes limits without editing the file: overrides and
+ * drains. Each fills in a struct change (reload_change.h) with one of three edit functions.
+ *
+ * On a single host, the edit is applied to the whole configuration in force. In a cluster such
+ * changes are the bridge's job, with one exception: a member whose bridge is down can begin or end
+ * a *pause*, which is a drain or an override to 0. Then change.conf holds only that member's local
+ * pauses (local_pause.h), and the result becomes its ceiling rule set.
+ */
+#include <errno.h>
+#include <stdlib.h>
+#include <string.h>
+#include <time.h>
+#include <unistd.h>
+
+#include "conf/ruleset/ruleset.h"
+#include "shm/api/handle.h"
+#include "shm/api/local_pause.h"
+#include "shm/api/override_counter.h"
+#include "shm/api/reload.h"
+#include "shm/api/reload_change.h"
+#include "shm/limits/caps.h"
+#include "shm/segment/lock.h"
+#include "shm/wait/wait.h"
+
+enum { OVERRIDE_SECONDS_MAX = 366 * 24 * 3600 };
+
+static int edit_set_override(struct change *change) {
+    struct conf_changes *changes = &change->conf->changes;
+    struct conf_override *override = &change->override;
+    const char *problem = conf_why_override_is_ineffective(change->conf, override);
+
+    if (problem != NULL) {
+        error_set(change->error, "%s", problem);
+        return SLOTSHARE_ECONFIG;
+    }
+
+    override->note = change->handle->note;
+    if (conf_override_put(changes, override) == NULL) {
+        error_set(change->error, "no memory");
+        errno = ENOMEM;
+        return SLOTSHARE_ESYSTEM;
+    }
+
+    changes->version++;
+    return SLOTSHARE_OK;
+}
+
+static int edit_clear_override(struct change *change) {
+    struct conf_changes *changes = &change->conf->changes;
+    struct conf_override *found = conf_override_find(changes, &change->override);
+
+    if (change->override.scope == 0) { /* the caller has named no section: clear all */
+        changes->overrides = 0;
+    } else if (found != NULL) {
+        conf_override_remove(changes, found);
+    } else {
+        char section[CONF_SECTION_TEXT];
+        error_set(change->error, "there is no override of %s",
+                  conf_override_format_target(&change->override, section));
+        return SLOTSHARE_ECONFIG;
+    }
+
+    changes->version++;
+    return SLOTSHARE_OK;
+}
+
+static int edit_set_drained(struct change *change) {
+    const struct conf *conf = change->conf;
+    struct conf_changes *changes = &change->conf->changes;
+
+    /* The only entry is for this node. To resume, leave it out of the count. */
+    changes->nodes = change->drained ? 1 : 0;
+    changes->node[0] = (struct conf_node){.drained = true, .note = change->handle->note};
+    memcpy(changes->node[0].name, conf->node, sizeof conf->node);
+    memcpy(changes->node[0].last.author, conf->node, sizeof conf->node);
+
+    changes->version++;
+    return SLOTSHARE_OK;
+}
+
+/* Return whether a change begins a pause, or can end one of `pauses`. Each edit that is passed
+ * to apply_operator_change() needs a case here. */
+static bool concerns_pause(const struct change *change, const struct conf_changes *pauses) {
+    if (change->edit == edit_set_override) {
+        return change->override.limit == 0;
+    }
+    if (change->edit == edit_set_drained) {
+        return change->drained || pauses->nodes > 0;
+    }
+    return pauses->overrides > 0; /* edit_clear_override() */
+}
+
+/* Make the change in the ceiling rule set. The caller holds the bridge's lock.
+ * @return SLOTSHARE_ECONFIG also if the change is not about a pause */
+static int edit_local_pauses(struct change *change, uint32_t owner) {
+    const struct segment *segment = &change->handle->segment;
+    struct conf_changes cluster_changes;
+    void *rules = NULL;
+    size_t size = 0;
+    int result = SLOTSHARE_ECONFIG;
+
+    change->conf = local_pause_begin_edit(segment, &cluster_changes);
+    if (change->conf != NULL && concerns_pause(change, &change->conf->changes)) {
+        result = change->edit(change);
+    }
+    if (result == SLOTSHARE_OK && !local_pause_finish_edit(change->conf, &cluster_changes)) {
+        result = SLOTSHARE_ESYSTEM;
+    }
+    if (result == SLOTSHARE_OK) {
+        result = reload_compile_rules(segment, change->conf, &rules, &size, change->error);
+    }
+    if (result == SLOTSHARE_OK) {
+        caps_set_ceiling_rules(segment, owner, rules, size);
+        wait_wake_all_of_segment(segment);
+        error_set(change->error, "%s", "");
+    }
+
+    free(rules);
+    conf_free(change->conf);
+    conf_changes_free(&cluster_changes);
+    return result;
+}
+
+/* Pause a member whose bridge is down (local_pause.h). The pause reaches all members later, so it
+ * needs an operator's signature. */
+static int change_member_without_bridge(struct change *change) {
+    struct thread *self;
+    int result = SLOTSHARE_ECONFIG;
+
+    /* This error stands unless the pause succeeds. */
+    error_set(change->error,
+              "in a cluster the bridge does that: see slotshare(1), override and drain");
+    if (change->handle->note.user[0] == '\0') {
+        return result;
+    }
+
+    const int lock_fd = lock_file_open(change->handle->segment.lock_path, /* create = */ false);
+    if (lock_fd < 0) {
+        return result;
+    }
+
+    /* Getting this lock proves that no bridge runs, and keeps one from starting meanwhile. */
+    if (lock_try_exclusive(lock_fd, LOCK_BRIDGE) == 0 &&
+        handle_get_thread_state(change->handle, &self) == SLOTSHARE_OK) {
+        result = edit_local_pauses(change, self->owner);
+    }
+    lock_unlock_byte(lock_fd, LOCK_BRIDGE); /* also for a child that another thread has forked */
+    close(lock_fd);
+    return result;
+}
+
+static int apply_operator_change(struct change *change) {
+    if (change->handle == NULL) {
+        return SLOTSHARE_EINVAL;
+    }
+    if (segment_is_clustered(&change->handle->segment)) {
+        return change_member_without_bridge(change);
+    }
+    return change_single_host_limits(change, LOCK_WAIT_MS);
+}
+
+/* Set or clear the override of a section, as change->edit says. */
+static int change_section_override(struct change *change, const struct slotshare_section *section) {
+    const char *problem = "";
+    const int result = conf_override_set_section(&change->override, section, &problem);
+    error_set(change->error, "%s", problem);
+
+    if (result != SLOTSHARE_OK) {
+        return result;
+    }
+    return apply_operator_change(change);
+}
+
+int slotshare_override_set(slotshare *handle, const struct slotshare_section *section, int limit,
+                           unsigned seconds, char *text, size_t size) {
+    const struct error_text error = {.text = text, .size = size};
+    struct change change = {.handle = handle, .edit = edit_set_override, .error = &error};
+
+    if (section == NULL || limit < SLOTSHARE_UNLIMITED || limit > CONF_LIMIT_MAX) {
+        return SLOTSHARE_EINVAL;
+    }
+    if (seconds == 0 || seconds > OVERRIDE_SECONDS_MAX) {
+        return SLOTSHARE_EINVAL;
+    }
+
+    change.override.limit = limit;
+    change.override.until = (uint64_t)time(NULL) + seconds;
+    change.override.ms = clock_boot() + UINT64_C(1000) * seconds;
+
+    if (override_names_one_counter(section)) {
+        return override_counter_set(handle, section, &change.override, &error);
+    }
+    return change_section_override(&change, section);
+}
+
+/* Clear the overrides of all sections. On a single host, also end all throttles.
+ * @param ended  gets the number of those throttles */
+static int clear_all_overrides(struct change *change, uint32_t *ended) {
+    slotshare *handle = change->handle;
+    const int result = apply_operator_change(change);
+
+    if (result == SLOTSHARE_OK && !segment_is_clustered(&handle->segment)) {
+        (void)override_counter_clear(handle, /* section = */ NULL, ended, &discard_text);
+    }
+    return *ended > 0 ? SLOTSHARE_OK : result;
+}
+
+/* Return whether the names of a section may mean counters, by the result of clearing its override:
+ *
+ *   SLOTSHARE_ENAME                    yes: no section can have these names, but a counter can
+ *   SLOTSHARE_ECONFIG, single host     yes: it is taken to mean that the section has no override
+ *   SLOTSHARE_ECONFIG, in a cluster    no: that is the bridge's job
+ *   success, or another error          no */
+static bool names_may_mean_counters(const slotshare *handle, int result) {
+    if (result == SLOTSHARE_ENAME) {
+        return true;
+    }
+    return result == SLOTSHARE_ECONFIG && !segment_is_clustered(&handle->segment);
+}
+
+/* Clear the override of a section, or else end the throttles of the counters with its names.
+ * @param ended  gets the number of those throttles. If there are any, the call succeeds */
+static int clear_override_of_section(struct change *change, const struct slotshare_section *section,
+                                     uint32_t *ended) {
+    slotshare *handle = change->handle;
+    const int result = change_section_override(change, section);
+
+    if (names_may_mean_counters(handle, result)) {
+        (void)override_counter_clear(handle, section, ended, &discard_text);
+    }
+    return *ended > 0 ? SLOTSHARE_OK : result;
+}
+
+int slotshare_override_clear(slotshare *handle, const struct slotshare_section *section, char *text,
+                             size_t size) {
+    const struct error_text error = {.text = text, .size = size};
+    struct change change = {.handle = handle, .edit = edit_clear_override, .error = &error};
+    const bool is_one_counter = section != NULL && override_names_one_counter(section);
+    uint32_t ended = 0;
+
+    /* override_counter_clear() also reports a missing handle. */
+    if (handle == NULL || is_one_counter) {
+        return override_counter_clear(handle, section, &ended, &error);
+    }
+
+    if (section == NULL) {
+        return clear_all_overrides(&change, &ended);
+    }
+    return clear_override_of_section(&change, section, &ended);
+}
+
+int slotshare_drain(slotshare *handle, int drain, char *text, size_t size) {
+    const struct error_text error = {.text = text, .size = size};
+    struct change change = {
+        .handle = handle, .edit = edit_set_drained, .error = &error, .drained = drain != 0};
+    return apply_operator_change(&change);
+}
+
+int slotshare_sign(slotshare *handle, const char *user, const char *reason) {
+    if (handle == NULL) {
+        return SLOTSHARE_EINVAL;
+    }
+
+    pthread_mutex_lock(&handle->mutex);
+    conf_set_user_and_reason(&handle->note, user, reason);
+    pthread_mutex_unlock(&handle->mutex);
+    return SLOTSHARE_OK;
+}
