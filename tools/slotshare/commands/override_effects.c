@@ -1,0 +1,193 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * slotshare override: print the effects of a change that has been made or refused.
+ *
+ * After 'set', say which limit is replaced, and which mail the override misses. After 'clear', name
+ * the overrides that the same names still have, because there is one for open connections and one
+ * for each rate. After a refusal, suggest the [limit] sections of the file.
+ */
+#include "tools/slotshare/commands/override_effects.h"
+
+#include <string.h>
+#include <strings.h>
+#include <sysexits.h>
+#include <unistd.h>
+
+#include "conf/base/name.h"
+#include "conf/base/value.h"
+#include "shm/monitor/suggested_command.h"
+#include "tools/slotshare/bridge_change.h"
+#include "tools/slotshare/config_file.h"
+#include "tools/slotshare/ineffective.h"
+#include "tools/slotshare/override_list.h"
+#include "tools/slotshare/override_target.h"
+
+/* [global] is only the default, so say which mail an override of it does not reach. */
+static void print_unaffected_mail(const struct bridge_client *client, const struct conf *conf,
+                                  const struct conf_override *override) {
+    if (conf == NULL || override->scope != SLOTSHARE_SCOPE_GLOBAL) {
+        return;
+    }
+
+    char first_section[CONF_SECTION_TEXT];
+    size_t count = 0;
+    for (size_t i = 0; i < conf->limits; i++) {
+        const struct conf_limit *limit = &conf->limit[i];
+        if (limit->scope < SLOTSHARE_SCOPE_GLOBAL && limit->option == override->option) {
+            if (count == 0) {
+                (void)conf_format_section_and_option(limit, first_section);
+            }
+            count++;
+        }
+    }
+    if (count == 0) {
+        return;
+    }
+
+    printf("this does not apply to mail that has a section of its own: %s%s",
+           text_make_printable(first_section), count > 1 ? " and others" : "");
+    if (override->limit == 0) {
+        fputs(". To stop all mail of a host: slotshare drain", stdout);
+        suggested_command_write_segment(stdout, client->name, client->directory);
+    }
+    putchar('\n');
+}
+
+static bool is_same_name(const char *name, const char *other) {
+    return strcasecmp(name != NULL ? name : "", other != NULL ? other : "") == 0;
+}
+
+static bool is_of_same_section(const struct conf_override *override,
+                               const struct conf_override *other) {
+    return override->scope == other->scope && strcmp(override->binding, other->binding) == 0 &&
+           strcmp(override->name, other->name) == 0;
+}
+
+/* Return whether 'clear' with the same names, and the right --rate, would end the override
+ * `other`. */
+static bool clear_command_selects_override(const struct settings *settings,
+                                           const struct conf_override *cleared,
+                                           const struct conf_override *other) {
+    const struct slotshare_section *section = &settings->section;
+    struct name_parts counter;
+    if (!name_split_counter(other->counter, &counter)) {
+        return !names_select_one_counter(settings) && is_of_same_section(other, cleared);
+    }
+
+    if (!is_same_name(counter.limit, section->limit)) {
+        return false;
+    }
+    if (section->limit != NULL && !names_select_one_counter(settings)) {
+        return true; /* the name of a [limit] alone stands for all its counters */
+    }
+    return is_same_name(counter.connection.binding, section->binding) &&
+           is_same_name(counter.connection.domain, section->domain) &&
+           is_same_name(counter.connection.host, section->host);
+}
+
+/* Print the command that clears the override of this rate, or with NULL, that of open
+ * connections. */
+static void print_clear_command(FILE *out, const struct settings *settings, const char *rate) {
+    struct slotshare_section names = settings->section;
+    names.rate = rate;
+
+    fprintf(out, "these names still have an override of %s%s; end that: slotshare override clear",
+            rate != NULL ? "the rate of " : "open connections", rate != NULL ? rate : "");
+    suggested_command_write_option(out, "scope", settings->scope);
+    suggested_command_write_section(out, &names);
+    suggested_command_write_segment(out, settings->client.name, settings->client.directory);
+    fputc('\n', out);
+}
+
+/* A section has an override for each of its limits, and 'clear' ends one. So name the others. */
+static void print_other_overrides(FILE *out, const struct settings *settings,
+                                  const struct conf_override *cleared) {
+    struct conf_changes changes = {0};
+    bool is_printed[CONF_OPTIONS] = {false};
+    slotshare *handle = NULL;
+
+    if (open_segment(&settings->client, /* read_only = */ true, &handle) == EX_OK &&
+        changes_read(handle, &changes) == SLOTSHARE_OK) {
+        for (uint32_t i = 0; i < changes.overrides; i++) {
+            const struct conf_override *other = &changes.override[i];
+            const char *rate =
+                conf_is_rate_limit(other->option) ? name_option[other->option].unit : NULL;
+            if (is_printed[other->option] || is_same_name(rate, settings->section.rate)) {
+                continue;
+            }
+
+            if (clear_command_selects_override(settings, cleared, other)) {
+                is_printed[other->option] = true;
+                print_clear_command(out, settings, rate);
+            }
+        }
+    }
+
+    conf_changes_free(&changes);
+    slotshare_close(handle);
+}
+
+/* Say which limit a new override replaces. */
+static void print_replaced_limit(const struct settings *settings,
+                                 const struct conf_override *override, enum target_kind target) {
+    if (target == TARGET_SECTION && (settings->name != NULL || isatty(STDOUT_FILENO))) {
+        override_print_change(&settings->client, override);
+    }
+    if (settings->sender != NULL) {
+        print_line(stdout, "this applies to the %s that [limit \"%s\"] counts",
+                   settings->section.rate, settings->section.limit);
+    }
+}
+
+/* Say whether a new override stops a sender, and which mail it misses. */
+static void print_affected_mail(const struct settings *settings,
+                                const struct conf_override *override, bool is_closed) {
+    if (settings->sender != NULL && is_closed) {
+        print_line(stdout, "%s is stopped until %s", settings->sender,
+                   text_day_and_time((int64_t) override->until).text);
+    }
+
+    struct conf *conf = config_file_load_active(&settings->client);
+    print_unaffected_mail(&settings->client, conf, override);
+    warn_of_ineffective_override(conf, override, &settings->section);
+    conf_free(conf);
+}
+
+/* Return whether a change with this exit status is in force, or will be after its commit. */
+static bool is_accepted(int status) {
+    return status == EX_OK || status == EX_TEMPFAIL;
+}
+
+static void suggest_limits_if_refused(const struct settings *settings, int status) {
+    if (status == EX_CONFIG && settings->section.limit != NULL) {
+        override_suggest_limits(&settings->client, settings->section.limit);
+    }
+}
+
+void override_print_effects_of_set(const struct settings *settings,
+                                   const struct conf_override *override, enum target_kind target,
+                                   const int64_t *limit, int status) {
+    if (is_accepted(status)) {
+        print_replaced_limit(settings, override, target);
+        print_affected_mail(settings, override, /* is_closed = */ *limit == 0);
+    }
+    suggest_limits_if_refused(settings, status);
+}
+
+void override_print_effects_of_clear(const struct settings *settings,
+                                     const struct conf_override *override, int status) {
+    if (status == EX_OK && settings->sender != NULL) {
+        print_line(stdout, "%s has the limit of the file again; what it has sent still counts",
+                   settings->sender);
+    }
+    suggest_limits_if_refused(settings, status);
+
+    if (settings->all) {
+        return;
+    }
+    if (is_accepted(status)) {
+        print_other_overrides(stdout, settings, override);
+    } else if (status == EX_CONFIG) {
+        print_other_overrides(stderr, settings, override);
+    }
+}

@@ -1,0 +1,14 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/** Print what `slotshare override set` or `clear` has done, or hints after a refusal. */
+#include "tools/slotshare/commands/override_settings.h"
+
+/** Print the effects of 'set', or hints after a refusal. `status` is the exit status of the change.
+ */
+void override_print_effects_of_set(const struct settings *settings,
+                                   const struct conf_override *override, enum target_kind target,
+                                   const int64_t *limit, int status);
+
+/** Print what is left after 'clear'. `status` is the exit status of the change. */
+void override_print_effects_of_clear(const struct settings *settings,
+                                     const struct conf_override *override, int status);
