@@ -22,9 +22,5 @@ void explain_select_problems(const struct limits *limits, const char *identity,
 /** Return whether the explained mail goes to this host, domain or relay, as a problem names it. */
 bool explain_goes_to(const struct findings *facts, const char *receiver);
 
-/** Return whether a problem's `about` is the counter of a limit of facts->why, or its section. */
-bool explain_is_about_limit(const struct findings *facts, const struct slotshare_limit *limit,
-                            const char *about);
-
 /** Return the percentage of a row's recent attempts that delivered nothing. */
 int64_t explain_failed_percent(const json_t *row);

@@ -14,6 +14,7 @@
 
 #include "shm/monitor/mail/table.h"
 #include "tools/slotshare/explain/concern.h"
+#include "tools/slotshare/explain/question.h"
 
 static bool is_kind(const struct problem *problem, const char *kind) {
     return strcmp(problem->kind, kind) == 0;
