@@ -17,6 +17,3 @@ int daemon_start_doorbell_thread(struct daemon *daemon, char *error, size_t erro
 /** Open the segment and create the core, replacing an existing one.
  * @return 0; -1: error says why. */
 int daemon_open_segment_and_core(struct daemon *daemon, char *error, size_t error_size);
-/** If a member has the same file, but a version with other defaults, use the earlier ones.
- * @return 0; -1: error says why the core cannot start again. */
-int daemon_adopt_older_defaults(struct daemon *daemon, char *error, size_t error_size);
