@@ -158,7 +158,7 @@ static int apply_operator_change(struct change *change) {
     if (segment_is_clustered(&change->handle->segment)) {
         return change_member_without_bridge(change);
     }
-    return change_single_host_limits(change, LOCK_WAIT_MS);
+    return reload_change_single_host(change, LOCK_WAIT_MS);
 }
 
 /* Set or clear the override of a section, as change->edit says. */

@@ -122,7 +122,7 @@ static int edit_active_config(struct change *change) {
     return SLOTSHARE_OK;
 }
 
-int compile_previewed_change(struct change *change, void **rules, size_t *size) {
+int reload_compile_preview(struct change *change, void **rules, size_t *size) {
     int result = edit_active_config(change);
     if (result == SLOTSHARE_OK) {
         result = reload_compile_rules(&change->handle->segment, change->conf, rules, size,
@@ -192,7 +192,7 @@ static void adapt_to_new_limits(const struct segment *segment) {
     wait_wake_all_of_segment(segment);
 }
 
-int change_single_host_limits(struct change *change, int timeout_ms) {
+int reload_change_single_host(struct change *change, int timeout_ms) {
     slotshare *handle = change->handle;
     const struct segment *segment = &handle->segment;
     struct thread *self;
@@ -261,7 +261,7 @@ COLD bool reload_remove_expired_overrides(slotshare *handle) {
     struct change change = {
         .handle = handle, .edit = check_expiry_is_still_due, .error = &discard_text};
 
-    if (change_single_host_limits(&change, EXPIRY_WAIT_MS) == SLOTSHARE_OK) {
+    if (reload_change_single_host(&change, EXPIRY_WAIT_MS) == SLOTSHARE_OK) {
         return true;
     }
     return !reload_has_expired_override(&handle->segment);
@@ -271,7 +271,7 @@ void *reload_rules_without_old_overrides(slotshare *handle, size_t *size) {
     struct change change = {.handle = handle, .error = &discard_text};
     void *rules = NULL;
 
-    if (compile_previewed_change(&change, &rules, size) != SLOTSHARE_OK) {
+    if (reload_compile_preview(&change, &rules, size) != SLOTSHARE_OK) {
         free(rules);
         rules = NULL;
     }

@@ -29,9 +29,9 @@ static const struct error_text discard_text = {.text = NULL, .size = 0};
 
 /** Change the limits of a single host. This creates change->conf, and frees it.
  * @return SLOTSHARE_OK; what change->edit returns; an error */
-int change_single_host_limits(struct change *change, int timeout_ms);
+int reload_change_single_host(struct change *change, int timeout_ms);
 
 /** Compile the limits as they would be after a change, without making it. This creates
  * change->conf, and frees it.
  * @param rules  free() it */
-int compile_previewed_change(struct change *change, void **rules, size_t *size);
+int reload_compile_preview(struct change *change, void **rules, size_t *size);

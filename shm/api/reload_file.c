@@ -85,9 +85,9 @@ static int reload_from_file(slotshare *handle, const char *config, unsigned flag
     }
 
     if (result == SLOTSHARE_OK && (flags & SLOTSHARE_RELOAD_DRY_RUN) != 0) {
-        result = compile_previewed_change(&change, &rules, &size);
+        result = reload_compile_preview(&change, &rules, &size);
     } else if (result == SLOTSHARE_OK) {
-        result = change_single_host_limits(&change, LOCK_WAIT_MS);
+        result = reload_change_single_host(&change, LOCK_WAIT_MS);
         if (result == SLOTSHARE_OK) {
             own_config_remove_marks(&handle->segment);
         }
