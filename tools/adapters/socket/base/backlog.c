@@ -14,7 +14,7 @@
  * So there are three kinds of entries. Only the function for a kind may call refresh_entry().
  *
  *     kind      written by         is forgotten after
- *     waiting   record_waiting()   FORGET_S; a former retry keeps its RETRY_S
+ *     waiting   record_waiting()   FORGET_S, or longer after a long pause or a retry
  *     retrying  record_retrying()  RETRY_S
  *     total     record_total()     REPORT_VALID_S in which the client has reported other totals
  *
