@@ -7,7 +7,7 @@
  * protocol's persistent state and perhaps a pending configuration of its predecessor, and continues
  * with them. daemon->serving is true from the moment when this bridge takes charge of the segment.
  *
- *     case                        calls of startup.c and loop.c
+ *     case                        calls of startup.c, startup_defaults.c and loop.c
  *     a member starts             daemon_open_segment(); opening the network;
  *                                 daemon_start_serving_segment()
  *     nothing is committed yet    daemon_start_as_new_member(), again if its defaults change

@@ -347,8 +347,7 @@ static struct merged_row *find_shown_row(struct merged_rows *rows, const char *n
     return NULL;
 }
 
-/* A minor row is shown only if its mail is stuck,
- * and no other row shows stuck mail. */
+/* A minor row is shown only if its mail is stuck, and no other row shows stuck mail. */
 static void choose_rows_to_show(struct merged_rows *rows) {
     bool shows_stuck = false;
     for (const struct merged_row *row = rows->row; row < rows->row + rows->count; row++) {
