@@ -108,8 +108,6 @@ static bool claim_owner_record_by_pid(slotshare *handle, uint32_t index) {
         return false;
     }
 
-    /* Store the id again. Between the caller's check and the claim, another process may have taken
-     * the record and freed it, and reclaim_owner_record() clears the id. */
     atomic_store_explicit(&owner->process, own_id, memory_order_release);
     return true;
 }
