@@ -202,7 +202,7 @@ static int clear_all_overrides(struct change *change, uint32_t *ended) {
     const int result = apply_operator_change(change);
 
     if (result == SLOTSHARE_OK && !segment_is_clustered(&handle->segment)) {
-        (void)override_counter_clear(handle, /* section = */ NULL, ended, &discard_text);
+        (void)override_counter_clear(handle, /* names = */ NULL, ended, &discard_text);
     }
     return *ended > 0 ? SLOTSHARE_OK : result;
 }
