@@ -62,6 +62,7 @@ static void fill_remote_counter(struct counter_row *row, const json_t *item,
     const int share = read_count_field(item, "share");
     const bool is_above_share = !here->stat.observed && share >= 0 && in_use > share;
 
+    /* NOLINTNEXTLINE(clang-analyzer-core.NullDereference): without rows, no item is visited */
     *row = *here;
     (void)snprintf(row->stat.name, sizeof row->stat.name, "%s", field_text(item, "name"));
     row->stat.in_use = in_use;
