@@ -56,7 +56,7 @@ static void add_mail_class_to_rows(slotshare *handle, struct mail_rows **rows,
     view.mail.retrying_recipients = class->retrying_recipients;
     view.recipients = class->queued > 0 ? class->next_recipients : 1;
 
-    /* Mail that its client does not count may have been deleted. So each report begins anew the
+    /* Mail that its client does not count may have been deleted. So each report restarts the
      * time for which it has been due. */
     if (!class->is_certain || class->due_since == 0) {
         class->due_since = now;
