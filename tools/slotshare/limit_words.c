@@ -26,7 +26,10 @@ static void write_limit_value_in_words(FILE *out, const struct conf_limit *limit
     const bool is_rate = conf_is_rate_limit(limit->option);
     const char *unit = is_rate ? name_option[limit->option].unit : "connections";
     if (value < 0) {
-        fprintf(out, "no limit for %s%s", is_rate ? "the rate of " : "", unit);
+        const bool is_exception =
+            limit->scope != SLOTSHARE_SCOPE_GLOBAL && limit->scope != SLOTSHARE_SCOPE_LIMIT;
+        fprintf(out, "%s for %s%s", is_exception ? "exempt from the general limit" : "no limit",
+                is_rate ? "the rate of " : "", unit);
         return;
     }
     if (value == 0) {

@@ -53,7 +53,7 @@ static void describe_rate_limit(const struct segment *segment, const struct slot
     } else if (limit->retry_ms == RATE_STORING_MS) {
         (void)snprintf(
             text, size,
-            "slotshare-bridge has not yet stored a checkpoint that allows more (%d of %d "
+            "slotshare-bridge must first save the count to disk (%d of %d "
             "used on this host within %u s)%s",
             limit->in_use, limit->share, limit->seconds,
             readonly_bridge_is_running(segment) ? "" : ": start slotshare-bridge if it has ended");

@@ -114,11 +114,13 @@ static void format_drain_time_cell(char cell[CELL_BYTES], const json_t *row) {
     }
 }
 
-/* Append "or more" if the cell has a number. */
+/* Append "or more" if the cell has a number. "0 or more" would say nothing. */
 static void mark_as_lower_bound(char cell[CELL_BYTES]) {
     const size_t length = strlen(cell);
 
-    if (cell[0] >= '0' && cell[0] <= '9') {
+    if (strcmp(cell, "0") == 0) {
+        (void)snprintf(cell, CELL_BYTES, "none seen");
+    } else if (cell[0] >= '0' && cell[0] <= '9') {
         (void)snprintf(cell + length, CELL_BYTES - length, " or more");
     }
 }

@@ -385,7 +385,7 @@ PLACE_TEST(a_bridge_of_a_single_host_stores_starts, NULL) {
     const struct slotshare_connection connection = to_host("h");
     struct slotshare_explanation why;
     assert_int_equal(slotshare_explain(handle, &connection, &why), SLOTSHARE_OK);
-    assert_non_null(strstr(why.reason, "has not yet stored a checkpoint"));
+    assert_non_null(strstr(why.reason, "must first save the count"));
     assert_null(strstr(why.reason, "start slotshare-bridge")); /* it runs */
     allow(control, 4);
     assert_room(handle, "h", 4);

@@ -184,6 +184,8 @@ class MailTableTest(Case):
     def test_figures_that_can_be_too_low_say_so(self):
         with self.report(GOOGLE), self.report(number=1, tried_only=True):
             self.assertRegex(self.call(SLOTSHARE, "status")[1], r"google +5 of 5 +4,210 or more +610 +- +7 min +7 min or more\n.*exim -bpc")
+        with self.report(GOOGLE | {"queued": 0}, tried_only=True):
+            self.assertRegex(self.call(SLOTSHARE, "status")[1], r"google +5 of 5 +none seen +610 ")
         with self.report(tried_only=True):
             self.assertNotIn("No mail waits", "".join(self.on_terminal()))
 

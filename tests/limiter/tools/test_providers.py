@@ -124,12 +124,12 @@ class Providers(Case):
             self.assertRegex(self.call(SLOTSHARE, "check", self.config(text + "\n"))[2], warning, text)
 
     def test_notes(self):
-        notes = "is not in force yet", "the former file is now", "changes no limit", "on each member", "connections at once:"
+        notes = "no mail server uses", "the former file is now", "changes no limit", "on each member", "connections at once:"
 
         def printed(*words):
             return re.findall("|".join(notes), self.providers(*words))
 
-        self.assertEqual(printed("on"), ["is not in force yet"])
+        self.assertEqual(printed("on"), ["no mail server uses"])
         self.drop_in.write_text(f"; another comment\n{LIST}")
         self.make_segment("")
         self.assertEqual(printed(), ["changes no limit"])

@@ -250,7 +250,7 @@ class Check(Case):
                               "2 members, this node is b, segment bulk\n"
                               "[global]: at most 9 connections at once in the whole cluster, for each domain\n"
                               '[domain "yahoo.com"]: at most 5 connections at once in the whole cluster\n'
-                              '[domain "aol.com"]: no limit for connections in the whole cluster\n')
+                              '[domain "aol.com"]: exempt from the general limit for connections in the whole cluster\n')
 
     def test_every_error_is_told_with_its_place(self):
         file = self.config("[global]\n"

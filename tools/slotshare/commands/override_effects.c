@@ -91,8 +91,8 @@ static void print_clear_command(FILE *out, const struct settings *settings, cons
     struct slotshare_section names = settings->section;
     names.rate = rate;
 
-    fprintf(out, "these names still have an override of %s%s; end that: slotshare override clear",
-            rate != NULL ? "the rate of " : "open connections", rate != NULL ? rate : "");
+    fprintf(out, "the %s of %s is still overridden; end that: slotshare override clear",
+            rate != NULL ? "rate" : "number", rate != NULL ? rate : "open connections");
     suggested_command_write_option(out, "scope", settings->scope);
     suggested_command_write_section(out, &names);
     suggested_command_write_segment(out, settings->client.name, settings->client.directory);

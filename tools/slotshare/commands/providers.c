@@ -246,7 +246,8 @@ static int exec_reload_if_config_is_active(const struct command *self, const str
     const bool both_exist =
         realpath(in_force, real[IN_FORCE]) != NULL && realpath(plan->path, real[PLANNED]) != NULL;
     if (!both_exist || strcmp(real[IN_FORCE], real[PLANNED]) != 0) {
-        print_line(stdout, "%s is not in force yet. Next: sudo slotshare postfix on (or exim on)",
+        print_line(stdout,
+                   "no mail server uses %s yet. Next: sudo slotshare postfix on (or exim on)",
                    plan->path);
         warn_of_ineffective_limits(plan->new);
         return EX_OK;

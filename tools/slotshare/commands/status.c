@@ -104,10 +104,10 @@ static void print_bypass_status(const json_t *status) {
         return;
     }
 
-    printf("without slot none of %" PRId64 " SMTP connections to other hosts",
+    printf("connections  each SMTP connection to another host has a slot; %" PRId64 " open",
            field_number(without_slot, "connections"));
     if (field_number(without_slot, "local") > 0) {
-        printf("; %" PRId64 " more to this host, whose mail server takes the slots",
+        printf(", and %" PRId64 " to this host, whose mail server takes the slots",
                field_number(without_slot, "local"));
     }
     putchar('\n');
