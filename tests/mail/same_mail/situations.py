@@ -548,24 +548,28 @@ def postfix_starts_without_our_lines(t):
 
 @story()
 def no_queue_runs(t):
-    t.text = limit_for("one").replace("5", "0")
+    t.text = (limit_for("one") + limit_for("two")).replace("5", "0")
     receiver(t, "one")
+    receiver(t, "two")
     t.start(queue_runs=False)
 
 
 @row(1, "holder", TROUBLE, exim=True, postfix=False)
 def held_mail_is_never_retried(t):
     t.stranded = t.send(to("one.example", 3))
+    t.single = t.send(to("two.example", 1))
     t.shows("queued", "limit:one", 3)
-    t.wait("all is back in the queue", lambda: t.servers[0].host.read(t.servers[0].logs[0]).count(" == ") >= 3)
-    t.text = limit_for("one")
+    t.wait("all is back in the queue", lambda: t.servers[0].host.read(t.servers[0].logs[0]).count(" == ") >= 4)
+    t.text = limit_for("one") + limit_for("two")
     t.reload_limits()
 
 
 @row(1, "holder", TROUBLE, exim=True, postfix=False)
 def one_message_is_sent_by_hand(t):
-    t.type("exim4 -Mc $(exim4 -bpr | awk 'NR == 1 { print $3 }')")
-    t.shows("queued", "limit:one", 2)
+    """It has a limit of its own, because a delivery starts the other mail of its limits."""
+    t.type("exim4 -Mc $(exim4 -bpr | awk '/</ { id = $3 } /@two.example/ { print id }')")
+    t.until_arrived(t.single, "that message has left")
+    t.shows("queued", "limit:one", 3)
     return lambda: (t.type("exim4 -v -q"), t.until_arrived(t.stranded, "the rest has left"))
 
 
