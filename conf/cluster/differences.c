@@ -184,7 +184,7 @@ static void compare_limit(struct differences *list, const struct conf *old,
 static void describe_added_limit(struct differences *list, const struct conf_limit *limit) {
     char section[CONF_SECTION_TEXT];
     if (!conf_is_rate_limit(limit->option) || limit->limit < 0) {
-        add_difference(list, "limit %s of %s added", format_limit_value(limit).text,
+        add_difference(list, "limit of %s for %s added", format_limit_value(limit).text,
                        conf_format_section_and_option(limit, section));
         return;
     }
@@ -204,7 +204,7 @@ static void compare_limits(struct differences *list, const struct conf *old,
         if (after != NULL) {
             compare_limit(list, old, before, now, after);
         } else {
-            add_difference(list, "limit %s of %s removed", format_limit_value(before).text,
+            add_difference(list, "limit of %s for %s removed", format_limit_value(before).text,
                            conf_format_section_and_option(before, section));
             list->removed++;
             if (is_quota(before)) {
@@ -349,7 +349,7 @@ static void add_reverted_limit(struct differences *list, const struct conf *base
     } else if (in_current != NULL || in_edited != NULL) {
         const struct conf_limit *limit = in_current != NULL ? in_current : in_edited;
         const char *change = in_current != NULL ? "removed" : "added";
-        add_difference(list, "limit %s of %s %s", format_limit_value(limit).text,
+        add_difference(list, "limit of %s for %s %s", format_limit_value(limit).text,
                        conf_format_section_and_option(key, section), change);
     }
 }

@@ -58,7 +58,8 @@ static void describe_rate_limit(const struct segment *segment, const struct slot
             limit->in_use, limit->share, limit->seconds,
             readonly_bridge_is_running(segment) ? "" : ": start slotshare-bridge if it has ended");
     } else if (*outlook != '\0') {
-        (void)snprintf(text, size, "this host does not know what it sent before its last start%s",
+        (void)snprintf(text, size,
+                       "slotshare pauses a rate limit for one period after its last start%s",
                        outlook);
     } else if (limit->in_use < limit->share) {
         (void)snprintf(text, size,

@@ -62,9 +62,9 @@ void problem_write_slots_of_down_nodes(const json_t *status_file, int unused, in
     }
 }
 
-void problem_write_when_rate_admits(FILE *out, int64_t retry_ms, int unused) {
+void problem_write_when_rate_admits(FILE *out, int64_t retry_ms, bool is_rest_elsewhere) {
     fprintf(out, "; the next can begin %s%s", text_time_from_now(retry_ms).text,
-            unused > 0 ? ", unless another host has some left" : "");
+            is_rest_elsewhere ? ", unless another host has some left" : "");
 }
 
 /* Return whether a limit on connections is merely busy. The few slots that are on their way between
@@ -109,13 +109,15 @@ static void write_why_mail_waits(FILE *out, const struct snapshot *snapshot,
     problem_write_slots_of_down_nodes(snapshot->status_file, stat->limit - stat->cluster_in_use,
                                       stat->reserve, stat->seconds, kept_text, sizeof kept_text);
     fputs(kept_text, out);
-    if (kept_text[0] == '\0' && snapshot->segment.stat.clustered &&
-        stat->cluster_in_use < stat->limit) {
+
+    const bool is_rest_elsewhere =
+        snapshot->segment.stat.clustered && stat->cluster_in_use < stat->limit;
+    if (kept_text[0] == '\0' && is_rest_elsewhere) {
         write_share_of_this_node(out, &snapshot->segment.stat, stat);
     }
 
     if (row->retry_ms > 0) {
-        problem_write_when_rate_admits(out, row->retry_ms, stat->limit - stat->cluster_in_use);
+        problem_write_when_rate_admits(out, row->retry_ms, is_rest_elsewhere);
     }
 }
 

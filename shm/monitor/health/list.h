@@ -194,8 +194,9 @@ void problem_write_slots_of_down_nodes(const json_t *status_file, int unused, in
 /** Write the command that loads this file on a single host. */
 void problem_write_reload_command(const char *path, char out[PROBLEM_PART_MAX]);
 
-/** Write when a rate limit admits the next event. unused: as above */
-void problem_write_when_rate_admits(FILE *out, int64_t retry_ms, int unused);
+/** Write when a rate limit admits the next event.
+ * @param is_rest_elsewhere  whether other nodes may have a part of the limit left */
+void problem_write_when_rate_admits(FILE *out, int64_t retry_ms, bool is_rest_elsewhere);
 
 /** Compare struct counter_row for qsort(), by what an operator looks for: first those for which
  * mail waits, then those that refuse connections, then overrides, then the most used ones. */

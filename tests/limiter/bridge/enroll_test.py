@@ -76,7 +76,7 @@ class Life(Case):
             status, _, warnings = second.ask("reload", "--all", "--wait", "150")
             self.assertEqual((status, warnings), (0, ""))
             self.assertRegex(wait_for("an outdated file", lambda: third.status().get("reverts")),
-                             r'^limit 9 of \[host "new.example"\] removed$')
+                             r'^limit of 9 for \[host "new.example"\] removed$')
             third.write_config(Path(third.config).read_text() + '[host "new.example"]\ncluster_max_outbound_connections = 9\n')
             self.assertEqual(third.ask("reload", "--all", "--wait", "150")[0], 0)
 

@@ -173,7 +173,7 @@ class Limits(Case):
             self.assertTrue(last.says("event=reload_refused"))
             self.assertEqual([n.status().get("pending") for n in cluster.nodes], [None] * 3)
             code, out, _ = a.ask("reload", "--dry-run", "--no-limits")
-            self.assertEqual((code, out), (0, f'{a.config}: limit 12 of [host "mx.example.com"] removed\n'
+            self.assertEqual((code, out), (0, f'{a.config}: limit of 12 for [host "mx.example.com"] removed\n'
                                               f"{a.config}: good, and not loaded\n"))
             self.assertNotIn("pending", a.status())
             for node in cluster.nodes:

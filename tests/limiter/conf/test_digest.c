@@ -52,12 +52,12 @@ TEST(what_counts) {
     changes("[node]\nname = a\n" CLUSTER "member a = tcp://10.0.0.1:1\n"
             "witness b = tcp://10.0.0.2:1\n" LIMITS,
             "member b becomes a witness");
-    changes("[node]\nname = a\n" CLUSTER MEMBERS
-            "[host \"x\"]\ncluster_max_outbound_connections = 4\n"
-            "[binding \"bulk\"]\ncluster_max_outbound_connections = 7\n"
-            "count_per = binding domain\n[global]\ncluster_max_outbound_connections = -1\n",
-            "limit of [host \"x\"] 5 -> 4, count_per of [binding \"bulk\"] changed, limit -1 of "
-            "[global] added");
+    changes(
+        "[node]\nname = a\n" CLUSTER MEMBERS "[host \"x\"]\ncluster_max_outbound_connections = 4\n"
+        "[binding \"bulk\"]\ncluster_max_outbound_connections = 7\n"
+        "count_per = binding domain\n[global]\ncluster_max_outbound_connections = -1\n",
+        "limit of [host \"x\"] 5 -> 4, count_per of [binding \"bulk\"] changed, limit of -1 for "
+        "[global] added");
     changes("[defaults]\nenforce = yes\n[node]\nname = a\n" CLUSTER MEMBERS LIMITS, NULL);
     changes("[node]\nname = a\n" CLUSTER MEMBERS LIMITS "enforce = no\n",
             "limit of [binding \"bulk\"] enforced -> only observed");
@@ -72,8 +72,9 @@ TEST(what_counts) {
             "cluster_outbound_throttle_messages = 3\n",
             "added [binding \"bulk\"]: 100 connections per minute, added [binding \"bulk\"]: 3 "
             "messages per second");
-    changes("[node]\nname = a\n" CLUSTER MEMBERS, "limit 5 of [host \"x\"] removed, limit 7 of "
-                                                  "[binding \"bulk\"] removed");
+    changes("[node]\nname = a\n" CLUSTER MEMBERS,
+            "limit of 5 for [host \"x\"] removed, limit of 7 for "
+            "[binding \"bulk\"] removed");
 }
 
 /* During an upgrade, two versions must compute the same number for the same file. */

@@ -296,8 +296,8 @@ class FromSegment(Case):
         for words in (["--host", "r.example"], ["r"]):
             found = eventually("it waits", lambda words=words: re.match(
                 r"\S+: mail WAITS for \S+: (.*)", self.call(SLOTSHARE, "explain", *words)[1]))
-            self.assertRegex(found[1], r'^\[limit "r"\]: this host does not know what it sent '
-                                       r"before its last start: the next can begin in [\dms ]+$")
+            self.assertRegex(found[1], r'^\[limit "r"\]: slotshare pauses a rate limit for one period '
+                                       r"after its last start: the next can begin in [\dms ]+$")
         waiter.kill()
         waiter.wait()
 

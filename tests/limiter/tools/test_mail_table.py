@@ -245,7 +245,7 @@ class MailTableTest(Case):
         self.assertIn("this host is drained, and gets no new slots", typed(f"explain --host {HOST}"))
         draft = self.config(f'[node]\n{SIZES}[host "{HOST}"]\nconnections = -1\n[domain "node"]\nconnections = 1\n')
         lines = self.call("script", "-qc", f"{SLOTSHARE} reload --dry-run {draft}", "/dev/null")[1].splitlines()
-        self.assertLessEqual({f'  limit of [host "{HOST}"] 2 -> unlimited', '  limit 1 of [domain "node"] added'}, set(lines))
+        self.assertLessEqual({f'  limit of [host "{HOST}"] 2 -> unlimited', '  limit of 1 for [domain "node"] added'}, set(lines))
 
     def test_explain_prints_why_the_holder_keeps_mail(self):
         self.call(SLOTSHARE, "reload", self.config(f'[node]\n{SIZES}[host "{HOST}"]\nrecipient_rate = 100/1\n'))

@@ -81,6 +81,20 @@ class Override(Case):
         self.assertIn('does not apply to mail that has a section of its own: [binding "b" host',
                       self.done("set", "0", "--scope", "global", "--for", "1h"))
 
+    def test_it_says_that_a_rate_needs_its_option(self):
+        file = self.config('[limit "rate"]\ndomains = a.test\nmessage_rate = 300/min\n'
+                           '[limit "both"]\ndomains = b.test\nmessage_rate = 300/min\nconnections = 5\n')
+        self.assertEqual(self.take("--config", file, *NAMES), 0)
+        self.assertIn("To change the rate, clear it, and set it with --rate messages",
+                      self.done("set", "10", "--limit", "rate", "--for", "1h"))
+
+        self.done("clear", "--limit", "rate")
+        self.assertNotIn("--rate", self.done("set", "10", "--limit", "rate", "--rate", "messages", "--for", "1h"))
+        self.assertEqual([c["limit"] for c in self.explain("--domain", "a.test")["counters"]], [-1, 10])  # connections, messages
+
+        for limit, name in (("0", "rate"), ("2", "both")):
+            self.assertNotIn("--rate", self.done("set", limit, "--limit", name, "--for", "1h"))
+
     def test_it_counts_open_connections_and_keeps_the_limit_of_the_file(self):
         self.make_segment()
         mail = ("--domain", "a.test", *NAMES)

@@ -454,7 +454,7 @@ class Reload(Case):
         config = self.write("new.ini", CONFIG + "".join(
             f'[host "h{i}.example"]\ncluster_max_outbound_connections = 1\n' for i in range(3000)))
         out = self.call(SLOTSHARE, "reload", "--config", config, "--dry-run")[1]
-        self.assertRegex(out, r"limit 1 of \[host .*, and 2995 more\n")
+        self.assertRegex(out, r"limit of 1 for \[host .*, and 2995 more\n")
         self.assertLess(len(out), 1000)
         self.call(SLOTSHARE, "reload", "--config", config)
         out = self.call(SLOTSHARE, "reload", "--config", self.config(), "--dry-run")[1]
@@ -468,7 +468,7 @@ class Reload(Case):
         config = self.config(CONFIG + '[host "b"]\ncluster_max_outbound_connections = 1\n')
         status, out, errors = self.call(SLOTSHARE, "status", "--check")
         self.assertEqual((status, errors), (1, ""))
-        self.assertIn(f'{config} is not loaded; limit 1 of [host "b"] added; load it: slotshare reload', out)
+        self.assertIn(f'{config} is not loaded; limit of 1 for [host "b"] added; load it: slotshare reload', out)
 
     def test_a_file_cut_off_is_refused(self):
         """An editor may be saving it."""
@@ -481,7 +481,7 @@ class Reload(Case):
                 self.assertIn(f"{config}: sets no limits, but limits are in force", errors)
             self.assertEqual(self.limit(), 2)
         self.assertEqual(self.call(SLOTSHARE, "reload", "--config", config, "--no-limits"),
-                         (0, f'{config}: limit 2 of [host "{HOST}"] removed\n{config}: loaded\n', ""))
+                         (0, f'{config}: limit of 2 for [host "{HOST}"] removed\n{config}: loaded\n', ""))
         self.assertEqual(self.limit(), -1)
 
     def test_where_the_file_says(self):

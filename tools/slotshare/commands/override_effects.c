@@ -14,6 +14,7 @@
 #include <unistd.h>
 
 #include "conf/base/name.h"
+#include "conf/base/parser.h"
 #include "conf/base/value.h"
 #include "shm/monitor/suggested_command.h"
 #include "tools/slotshare/bridge_change.h"
@@ -51,6 +52,29 @@ static void print_unaffected_mail(const struct bridge_client *client, const stru
         suggested_command_write_segment(stdout, client->name, client->directory);
     }
     putchar('\n');
+}
+
+/* Without --rate, an override limits open connections. That surprises an operator whose section has
+ * only rate limits, so name the option for one of those. A limit of 0 stops the mail either way. */
+static void print_unchanged_rate(const struct conf *conf, const struct conf_override *override) {
+    if (conf == NULL || conf_is_rate_limit(override->option) || override->limit == 0) {
+        return;
+    }
+
+    struct conf_limit section = conf_override_to_limit(override);
+    for (section.option = CONF_OPEN; section.option < CONF_OPTIONS; section.option++) {
+        if (section_find(conf, conf->limits, &section) != NULL) {
+            break;
+        }
+    }
+
+    /* The options for open connections come first. */
+    if (section.option < CONF_OPTIONS && conf_is_rate_limit(section.option)) {
+        print_line(stdout,
+                   "this limits only the open connections. To change the rate, clear it, and set "
+                   "it with --rate %s",
+                   name_option[section.option].unit);
+    }
 }
 
 static bool is_same_name(const char *name, const char *other) {
@@ -149,6 +173,7 @@ static void print_affected_mail(const struct settings *settings,
 
     struct conf *conf = config_file_load_active(&settings->client);
     print_unaffected_mail(&settings->client, conf, override);
+    print_unchanged_rate(conf, override);
     warn_of_ineffective_override(conf, override, &settings->section);
     conf_free(conf);
 }

@@ -159,7 +159,7 @@ void explain_format_reason(const struct findings *facts, char *out, size_t size)
                        text_time_from_now((int64_t)limit->retry_ms).text);
     } else if (is_timed && !limit->observed && (detail->flags & SLOTSHARE_DETAIL_NOT_STORED) == 0) {
         (void)snprintf(out, size,
-                       "this host does not know what it sent before its last start: the "
+                       "slotshare pauses a rate limit for one period after its last start: the "
                        "next can begin %s",
                        text_time_from_now((int64_t)limit->retry_ms).text);
     } else if (facts->brief && is_limited_to_reserve(facts, limit)) {
@@ -209,10 +209,11 @@ static bool rate_has_no_share_here(const struct slotshare_limit *limit) {
     return explain_is_rate_limit(limit) && limit->retry_ms == UINT64_MAX && limit->share == 0;
 }
 
-static void write_when_rate_admits(FILE *line, const struct slotshare_limit *limit) {
+static void write_when_rate_admits(FILE *line, const struct findings *facts,
+                                   const struct slotshare_limit *limit) {
+    const bool is_rest_elsewhere = facts->why.clustered && limit->cluster_in_use < limit->limit;
     if (limit->retry_ms < RETRY_MS_UNKNOWN) {
-        problem_write_when_rate_admits(line, (int64_t)limit->retry_ms,
-                                       limit->limit - limit->cluster_in_use);
+        problem_write_when_rate_admits(line, (int64_t)limit->retry_ms, is_rest_elsewhere);
     }
 }
 
@@ -256,7 +257,7 @@ void explain_write_why_mail_waits(FILE *line, const struct findings *facts) {
                 text_duration_seconds(limit->seconds).text);
         explain_write_slot_holders(line, facts);
         write_slots_kept_for_down_nodes(line, facts, limit);
-        write_when_rate_admits(line, limit);
+        write_when_rate_admits(line, facts, limit);
     } else if (rate_has_no_share_here(limit) && wait_problem != NULL) {
         /* Only the nodes that have sent the mail know when it leaves the window. */
         fprintf(line, CAUSE "%s is exhausted here: %s", explain_name_of_limit(facts, limit),

@@ -240,7 +240,8 @@ void explain_write_override_clause(FILE *line, const struct findings *facts,
     if (name_split_counter(field_text(override, "counter"), &name) &&
         name.connection.binding != NULL) {
         const struct identity from = identity_split(name.connection.binding);
-        fprintf(line, " for %s%s%s", from.binding, from.sender, from.address);
+        const char *kind = *from.address != '\0' ? "the source address " : "";
+        fprintf(line, " for %s%s%s%s", kind, from.binding, from.sender, from.address);
     }
     write_author_and_reason(line, override, lowered, user);
 
