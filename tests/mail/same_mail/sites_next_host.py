@@ -90,7 +90,7 @@ def next_host_after_a_lost_connection(t):
     first = first_host_fails(t, refuse=hang_up)
     t.limit(domain="one.example", connects=(4, MINUTE), messages=(4, MINUTE))
     t.start(bridge=True)
-    await_first_window(t)
+    t.options.patience = max(t.options.patience, 3 * MINUTE)  # nothing arrives in the first window, or in that of the first host
     send_beside_a_bystander(t, first, 4)
 
 

@@ -123,6 +123,8 @@ def outage(t, messages):
     limit_each_sender(t)
     t.options.nodes = 1
     t.start(bridge=True, relay="relay.example:25", quick_retries=True)
+    # A new rate limit admits nothing for one window, and with Haraka, mail that has waited for a rate limit gets no refund.
+    time.sleep(messages[1] + 1)
     t.send([(SENDER, people(5, name=name)) for name in "ab"])
 
 
