@@ -76,8 +76,8 @@ class Bridges(unittest.TestCase):
             cluster.wait_sessions(workers)
             self.take_until(cluster, workers[:1], LIMIT)
             def fair():
-                workers[0].give_back(keep=workers[0].explain().share)
-                for worker in workers:
+                for worker in workers:  # also the second can have too many, if its demand was known before that of the third
+                    worker.give_back(keep=worker.explain().share)
                     worker.take_all()
                     self.never_over(cluster)
                 return all(w.held == 4 for w in workers)
