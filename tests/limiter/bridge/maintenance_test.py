@@ -89,7 +89,8 @@ class Maintenance(unittest.TestCase):
         """Its host is down, or it has another file, as a member or as the coordinator."""
         quota = limit("600/1d") + f"warm_up = 60 + 100% daily from {in_days(0)}\n"
         for fault in "down", "member", "coordinator":
-            with self.subTest(fault), Cluster(quota, start=False) as cluster:
+            # After an election without the host that is down, a quota rises only a window later. So no stall may end a session.
+            with self.subTest(fault), Cluster(quota, session="8", start=False) as cluster:
                 for node in cluster.nodes:
                     set_day(node, 0)
                     node.start()
