@@ -95,7 +95,7 @@ class Project(unittest.TestCase):
         run("cmake", "-S", SOURCE, "-B", build, "-G", "Ninja", "-DSLOTSHARE_ADAPTERS=OFF", "-DCMAKE_BUILD_TYPE=Debug")
         run("cmake", "--build", build)
         run("cmake", "--install", build, "--prefix", prefix)
-        self.assertNotRegex((build / "CMakeCache.txt").read_text(), "hiredis|libmnl|UTHASH")
+        self.assertNotRegex((build / "CMakeCache.txt").read_text(), "hiredis|slotshare_mnl|UTHASH")
         self.assertNotRegex((build / "build.ninja").read_text(), r"tools/adapters/\S+\.c\b")
 
         self.assertEqual({path.name.removeprefix("slotshare-") for path in prefix.glob("*bin/*")},
