@@ -95,6 +95,18 @@ class Override(Case):
         for limit, name in (("0", "rate"), ("2", "both")):
             self.assertNotIn("--rate", self.done("set", limit, "--limit", name, "--for", "1h"))
 
+    def test_it_names_only_a_rate_that_an_override_can_change(self):
+        file = self.config('[domain "node.test"]\noutbound_throttle_messages = 20/60\n'
+                           '[domain "unlimited.test"]\ncluster_outbound_throttle_messages = -1\n'
+                           '[domain "mixed.test"]\noutbound_throttle_messages = 20/60\n'
+                           'cluster_outbound_throttle_recipients = 50/60\n')
+        self.assertEqual(self.take("--config", file, *NAMES), 0)
+        for domain in ("node.test", "unlimited.test"):
+            self.assertNotIn("--rate", self.done("set", "5", "--domain", domain, "--for", "1h"))
+
+        self.assertIn("--rate recipients", self.done("set", "5", "--domain", "mixed.test", "--for", "1h"))
+        self.done("set", "5", "--domain", "mixed.test", "--rate", "recipients", "--for", "1h")
+
     def test_it_counts_open_connections_and_keeps_the_limit_of_the_file(self):
         self.make_segment()
         mail = ("--domain", "a.test", *NAMES)

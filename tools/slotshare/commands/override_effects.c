@@ -54,6 +54,26 @@ static void print_unaffected_mail(const struct bridge_client *client, const stru
     putchar('\n');
 }
 
+/* Find a rate limit that an override can change, in a section without a limit on open connections.
+ * @return its option, or CONF_OPTIONS if there is none */
+static enum conf_option find_only_rate(const struct conf *conf, struct conf_limit section) {
+    for (section.option = CONF_OPEN; section.option < CONF_OPTIONS; section.option++) {
+        const struct conf_limit *found = section_find(conf, conf->limits, &section);
+        if (found == NULL) {
+            continue;
+        }
+
+        /* The options for open connections come first. */
+        if (!conf_is_rate_limit(section.option)) {
+            return CONF_OPTIONS;
+        }
+        if (!conf_is_per_node(section.option) && found->limit >= 0) {
+            return section.option;
+        }
+    }
+    return CONF_OPTIONS;
+}
+
 /* Without --rate, an override limits open connections. That surprises an operator whose section has
  * only rate limits, so name the option for one of those. A limit of 0 stops the mail either way. */
 static void print_unchanged_rate(const struct conf *conf, const struct conf_override *override) {
@@ -61,19 +81,12 @@ static void print_unchanged_rate(const struct conf *conf, const struct conf_over
         return;
     }
 
-    struct conf_limit section = conf_override_to_limit(override);
-    for (section.option = CONF_OPEN; section.option < CONF_OPTIONS; section.option++) {
-        if (section_find(conf, conf->limits, &section) != NULL) {
-            break;
-        }
-    }
-
-    /* The options for open connections come first. */
-    if (section.option < CONF_OPTIONS && conf_is_rate_limit(section.option)) {
+    const enum conf_option rate = find_only_rate(conf, conf_override_to_limit(override));
+    if (rate != CONF_OPTIONS) {
         print_line(stdout,
                    "this limits only the open connections. To change the rate, clear it, and set "
                    "it with --rate %s",
-                   name_option[section.option].unit);
+                   name_option[rate].unit);
     }
 }
 
