@@ -85,7 +85,7 @@ class Override(Case):
         file = self.config('[limit "rate"]\ndomains = a.test\nmessage_rate = 300/min\n'
                            '[limit "both"]\ndomains = b.test\nmessage_rate = 300/min\nconnections = 5\n')
         self.assertEqual(self.take("--config", file, *NAMES), 0)
-        self.assertIn("To change the rate, clear it, and set it with --rate messages",
+        self.assertIn("To change the rate, clear the override, and set a new one with --rate messages",
                       self.done("set", "10", "--limit", "rate", "--for", "1h"))
 
         self.done("clear", "--limit", "rate")

@@ -84,8 +84,8 @@ static void print_unchanged_rate(const struct conf *conf, const struct conf_over
     const enum conf_option rate = find_only_rate(conf, conf_override_to_limit(override));
     if (rate != CONF_OPTIONS) {
         print_line(stdout,
-                   "this limits only the open connections. To change the rate, clear it, and set "
-                   "it with --rate %s",
+                   "this override limits only the open connections. To change the rate, clear the "
+                   "override, and set a new one with --rate %s",
                    name_option[rate].unit);
     }
 }
