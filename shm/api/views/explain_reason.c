@@ -59,7 +59,7 @@ static void describe_rate_limit(const struct segment *segment, const struct slot
             readonly_bridge_is_running(segment) ? "" : ": start slotshare-bridge if it has ended");
     } else if (*outlook != '\0') {
         (void)snprintf(text, size,
-                       "this rate limit holds mail for one period after slotshare starts%s",
+                       "this rate limit holds mail for one period after slotshare's start%s",
                        outlook);
     } else if (limit->in_use < limit->share) {
         (void)snprintf(text, size,

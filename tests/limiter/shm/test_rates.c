@@ -110,7 +110,7 @@ PLACE_TEST(a_new_segment_waits, NULL) {
         assert_int_equal(slotshare_explain(handle, &connection, &why), SLOTSHARE_OK);
         assert_false(why.would_admit);
         assert_in_range(why.counter[why.decisive].retry_ms, 59000, 62000);
-        assert_non_null(strstr(why.reason, "after slotshare starts"));
+        assert_non_null(strstr(why.reason, "after slotshare's start"));
         assert_int_equal(begin(handle, "h"), SLOTSHARE_FULL);
     }
     assert_in_range(refused(handle).retry_ms, 59000, 62000);

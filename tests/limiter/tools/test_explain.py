@@ -297,14 +297,14 @@ class FromSegment(Case):
             found = eventually("it waits", lambda words=words: re.match(
                 r"\S+: mail WAITS for \S+: (.*)", self.call(SLOTSHARE, "explain", *words)[1]))
             self.assertRegex(found[1], r'^\[limit "r"\]: this rate limit holds mail for one period '
-                                       r"after slotshare starts: the next can begin in [\dms ]+$")
+                                       r"after slotshare's start: the next can begin in [\dms ]+$")
         waiter.kill()
         waiter.wait()
 
     def test_a_long_rate_after_the_start(self) -> None:
         self.make_segment('[host "r.example"]\ncluster_outbound_throttle_connections = 5/86400\n')
         self.assertRegex(self.call(SLOTSHARE, "explain", "--host", "r.example")[1],
-                         r"^\S+: mail WAITS: .* after slotshare starts.*slotshare quota set-used host:r.example,starts NUMBER")
+                         r"^\S+: mail WAITS: .* after slotshare's start.*slotshare quota set-used host:r.example,starts NUMBER")
 
     def test_blocked(self):
         self.make_segment()

@@ -159,7 +159,7 @@ void explain_format_reason(const struct findings *facts, char *out, size_t size)
                        text_time_from_now((int64_t)limit->retry_ms).text);
     } else if (is_timed && !limit->observed && (detail->flags & SLOTSHARE_DETAIL_NOT_STORED) == 0) {
         (void)snprintf(out, size,
-                       "this rate limit holds mail for one period after slotshare starts: the "
+                       "this rate limit holds mail for one period after slotshare's start: the "
                        "next can begin %s",
                        text_time_from_now((int64_t)limit->retry_ms).text);
     } else if (facts->brief && is_limited_to_reserve(facts, limit)) {
