@@ -36,6 +36,8 @@ class Session:
     login: str = ""
     domain: str = ""
     messages: int = 0
+    offers: tuple = ()  # the time of each MAIL FROM
+    failed_logins: int = 0
     has_quit_early: bool = False  # as Exim: it has sent QUIT with its text and closed its side, but awaits the reply
 
 
@@ -98,6 +100,7 @@ class Receiver:
     tls: str = "starttls"  # or "wrapper", "none", "broken"
     client_ca: str = ""  # ask for a client certificate of this CA
     passwords: dict | None = None  # offer AUTH
+    refuse_login: str = ""  # the reply to each login
     pipelining: bool = True
     smtputf8: bool = True
     greeting: str = ""  # instead of a 220
@@ -123,6 +126,7 @@ class Receiver:
         self.listeners = []
         self.sockets = {}  # of open sessions
         self.most = 0  # sessions at once, each until this side has closed it, or its kernel has got a reset
+        self.sessions = []  # without those that `accepts` has turned away
         self.peers, self.verbs = [], []  # the address of each client; each command, such as "EHLO"
         self.mails = []  # the ledger's messages for this receiver, from their replies on
         self.context = None
@@ -172,6 +176,7 @@ class Receiver:
                 self.peers.append(peer[0])
                 is_refused = 0 < self.accepts <= self.open
                 if not is_refused:
+                    self.sessions.append(session)
                     # On a busy machine, a thread can notice a reset late.
                     self.most = max(self.most, 1 + sum(tcp_state(own) != TCP_CLOSE for own in self.sockets.values()))
                     # TLS closes its socket after an error, but the connection must not end before its session.
@@ -281,12 +286,14 @@ class Dialogue:
             self.say("334 ")
             response = self.line()
         _, login, password = base64.b64decode(response).decode().split("\0")
-        if (self.receiver.passwords or {}).get(login) != password:
-            return "535 5.7.8 wrong password"
+        if self.receiver.refuse_login or (self.receiver.passwords or {}).get(login) != password:
+            self.session.failed_logins += 1
+            return self.receiver.refuse_login or "535 5.7.8 wrong password"
         self.session.login = login
         return "235 2.7.0 welcome"
 
     def smtp_mail(self, argument):
+        self.session.offers += (time.monotonic(),)
         if 0 < self.receiver.per_session <= self.session.messages:
             return "421 4.7.0 no more mail in this session"
         if (size := re.search(r" SIZE=(\d+)", argument)) and 0 < self.receiver.size < int(size[1]):

@@ -7,6 +7,8 @@ A subclass has these methods, besides those for the queue commands that its site
     configure(**settings)   write the site's configuration
     turn_on()               add slotshare, as its manual says
     start(), queued()
+
+Drawn sites also need stop(), restart(), restart_adapter() and drawn_settings().
 """
 
 import math
@@ -14,6 +16,7 @@ import os
 import re
 import smtplib
 import socket
+import time
 
 from kit.members import Bridge
 from kit.namespaces import ENVIRONMENT
@@ -23,12 +26,14 @@ from kit.trials import fates
 CONFIG = "/etc/slotshare/slotshare.ini"
 SEGMENT = "/run/slotshare/slotshare.seg"
 OUTPUT = "/var/log/output.log"
+JOB = 'sendmail -odi -oi -f "$@" <"/run/$0"; sleep 2.$(($$ % 10)); pkill --ns $$ --nslist uts'
 
 
 class MailServer:
     own = ()  # directories in which this machine may have the files of its own mail server
     logs = (OUTPUT,)
     compares_attempts = False  # whether a site also fails if a receiver is asked much more often
+    deliverers = ()  # the names of the processes that deliver mail
     queue_id = ""  # a pattern for the id in the reply to a submission
 
     def __init__(self, host, options):
@@ -42,10 +47,6 @@ class MailServer:
     @staticmethod
     def install(root):
         """Do what the scripts of the server's packages would, once for all trials."""
-
-    @staticmethod
-    def random_settings(_rng):
-        return {}
 
     def start_service(self):
         self.service = self.host.start("slotshare-socket", "--group", "slotshare", *self.config_option, log=OUTPUT)
@@ -82,6 +83,21 @@ class MailServer:
                 found = re.search(self.queue_id, client.data(fates.text(identity, sender))[1].decode())
                 ids.append(found and found[1])
         return ids
+
+    def sendmail(self, messages):
+        """As submit(), but as a local program."""
+        for identity, sender, recipients in messages:
+            self.host.run("sendmail", "-oi", "-f", sender, *recipients, input=fates.text(identity, sender))
+        return [None] * len(messages)
+
+    def send_in_jobs(self, messages):
+        """Start a job for each message. It waits for sendmail, works for a moment, and ends all processes that it has left, as
+        systemd does with a unit. A namespace of its own marks them."""
+        for identity, sender, recipients in messages:
+            self.host.write(f"/run/{identity}", fates.text(identity, sender))
+            self.host.start("unshare", "--uts", "sh", "-c", JOB, identity, sender, *recipients, log=OUTPUT)
+            time.sleep(0.05)
+        return [None] * len(messages)
 
     def files(self, *folders):
         return [name for folder in folders for _, _, names in os.walk(self.host.path(folder)) for name in names]

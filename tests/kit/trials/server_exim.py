@@ -34,6 +34,7 @@ class EximHeavy(MailServer):
     package = "exim4-daemon-heavy"
     own = ("etc/exim4", "var/spool/exim4", "var/log/exim4", "var/lib/exim4")
     logs = ("/var/log/exim4/mainlog", "/var/log/exim4/paniclog", OUTPUT)
+    deliverers = ("exim4", "sendmail")
     queue_id = r"id=(\S+)"
 
     @classmethod
@@ -51,7 +52,7 @@ class EximHeavy(MailServer):
     def configure(self, relay="", logins=None, quick_retries=False, connect_timeout=0, days_ago=0, macros="", transport="",
                   files=None, queue_runs=True):
         """days_ago: Exim's clock is behind until today(); macros, transport: more lines for these parts; files: more of
-        /etc/exim4."""
+        /etc/exim4; queue_runs: can also be the daemon's option."""
         self.days_ago, self.queue_runs = days_ago, queue_runs
         self.host.write("/etc/exim4/update-exim4.conf.conf", "".join(f"{name}='{value}'\n" for name, value in {
             "dc_eximconfig_configtype": "smarthost" if relay else "internet", "dc_smarthost": relay.replace(":", "::"),
@@ -73,7 +74,13 @@ class EximHeavy(MailServer):
             self.host.write(f"{CONF_D}/retry/30_exim4-config", "* * F,4d,2s\n")
         for path, text in (files or {}).items():
             self.host.write(f"/etc/exim4/{path}", text)
-        self.host.run("update-exim4.conf")
+        self.host.run("sh", "-ec", "chmod 644 /etc/exim4/passwd.client; update-exim4.conf")
+
+    @staticmethod
+    def drawn_settings(queue, hosts, login, password):
+        """Return the settings for a drawn site, in which these hosts ask for a login."""
+        return {"queue_runs": queue, "transport": f"  hosts_require_auth = {' : '.join(hosts)}\n",
+                "files": {"passwd.client": f"*:{login}:{password}\n"}}
 
     def turn_on(self):
         self.start_service()
@@ -91,7 +98,8 @@ class EximHeavy(MailServer):
                                            log=OUTPUT)
         else:
             interval = min(60, max(3, round(3 * self.options.scale)))  # or the runners of a large backlog use all processors
-            self.daemon = self.host.start("/usr/sbin/exim4", "-bdf", *[f"-q{interval}s"] * self.queue_runs, log=OUTPUT)
+            runs = [self.queue_runs] if isinstance(self.queue_runs, str) else [f"-q{interval}s"] * self.queue_runs
+            self.daemon = self.host.start("/usr/sbin/exim4", "-bdf", *runs, log=OUTPUT)
 
     def today(self):
         """Let the days pass."""
@@ -101,6 +109,17 @@ class EximHeavy(MailServer):
         poll(lambda: not self.host.processes(lambda name: name == "exim4"), math.inf, 0.2)
         self.days_ago = 0
         self.start()
+
+    def stop(self):
+        """End the daemon and all deliveries."""
+        self.daemon.terminate()
+        self.daemon.wait()
+        while self.host.processes(self.deliverers.__contains__):
+            self.host.kill(self.deliverers.__contains__)
+            time.sleep(0.05)
+
+    def restart_adapter(self):
+        self.restart_service("")
 
     def restart(self):
         self.daemon.terminate()

@@ -5,6 +5,7 @@ import glob
 import math
 import os
 import shutil
+import signal
 import time
 
 from kit.namespaces import Failed, shell
@@ -43,6 +44,7 @@ class Postfix(MailServer):
     own = ("etc/postfix", "var/spool/postfix", "var/lib/postfix")
     logs = ("/var/log/postfix.log", OUTPUT)
     compares_attempts = True
+    deliverers = ("smtp",)
     queue_id = r"queued as (\w+)"
 
     @staticmethod
@@ -106,6 +108,12 @@ class Postfix(MailServer):
             for name in ("resolv.conf", "hosts", "nsswitch.conf", "services"):
                 shutil.copy(self.host.path(f"/etc/{name}"), f"{spool}/etc")
 
+    @staticmethod
+    def drawn_settings(queue, hosts, login, password):
+        """Return the settings for a drawn site, in which these hosts ask for a login."""
+        passwords = table({name: f"{login}:{password}" for name in hosts})
+        return {"tls_reuse": queue == "reuses TLS", **({**SASL, "smtp_sasl_password_maps": passwords} if hosts else {})}
+
     def add_instance(self):
         main_cf = self.host.read("/etc/postfix/main.cf")
         self.run("postmulti", "-e", "init")
@@ -131,8 +139,11 @@ class Postfix(MailServer):
     def reload(self):
         self.run("postfix", "reload")
 
-    def restart(self):
+    def stop(self):
         self.run("postfix", "stop")
+
+    def restart(self):
+        self.stop()
         self.start()
 
     def trace(self, daemon, *options):
@@ -166,15 +177,6 @@ class Postfix(MailServer):
         """pickup(8) can close the connection after the request's first byte, and postkick then ends with SIGPIPE."""
         self.run("sh", "-c", "postkick public pickup W || [ $? = 141 ]")
 
-    def hold_and_release(self):
-        self.run("postsuper", "-h", "ALL", "deferred")
-        self.run("postsuper", "-H", "ALL")
-
-    @staticmethod
-    def random_settings(rng):
-        return {"tls_reuse": rng.random() < 0.5, "default_process_limit": rng.choice([20, 100]),
-                "on": rng.choice([[], ["--lane"], ["--set", "wait=3"]])}
-
     def kill_deliveries(self):
         self.host.kill(lambda name: name in ("smtp", "scache"))
 
@@ -187,3 +189,7 @@ class Postfix(MailServer):
 
     def kill_slotshare(self):
         self.host.kill(lambda name: name.startswith("slotshare-") and name not in ("slotshare-bridg", "slotshare-keep"))
+
+    def restart_adapter(self):
+        for pid in self.host.processes(lambda name: name == "slotshare-watch"):
+            os.kill(pid, signal.SIGTERM)

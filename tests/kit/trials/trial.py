@@ -60,6 +60,7 @@ class Outcome:
     problems: list
     sessions: int
     vain_attempts: dict  # see fates.vain_attempts()
+    record: object  # of a drawn site; otherwise None
 
 
 class Trial:
@@ -74,6 +75,7 @@ class Trial:
         self.next_status = time.monotonic() + STATUS_S if with_slotshare and not options.short else math.inf
         self.ignored = []  # messages, and kinds of notices
         self.uncompared = []  # receivers for which only one of the two trials has mail
+        self.record = None
         self.facts, self.kept, self.began, self.addresses = {}, [], math.inf, 0
         self.receiver("mx.sender.example", "sender.example", message_s=0)  # for bounces
 
@@ -238,8 +240,9 @@ class Trial:
 
     # The mail
 
-    def send(self, messages, prefix="m", **options):
-        """messages: (sender, one recipient or a list). The nodes take turns. The messages with one prefix are numbered."""
+    def send(self, messages, prefix="m", by="submit", **options):
+        """messages: (sender, one recipient or a list). The nodes take turns. The messages with one prefix are numbered.
+        by: the method of the mail server that takes them."""
         self.began = min(self.began, time.monotonic())
         first = len(self.sent)
         number = self.numbers[prefix]
@@ -248,7 +251,7 @@ class Trial:
                     for n, (sender, rcpt) in enumerate(messages)]
         for n, server in enumerate(self.servers):
             own = numbered[n::len(self.servers)]
-            for (identity, _, recipients), queue_id in zip(own, server.submit(own, **options), strict=True):
+            for (identity, _, recipients), queue_id in zip(own, getattr(server, by)(own, **options), strict=True):
                 self.sent.append(Sent(identity, recipients, server, queue_id))
         return self.sent[first:]
 
@@ -324,7 +327,7 @@ class Trial:
         attempts = fates.vain_attempts(self.ledger)
         for receiver in self.uncompared:
             del attempts[receiver.name]
-        return Outcome(found, self.facts, excesses, self.problems, len(self.ledger.sessions), attempts)
+        return Outcome(found, self.facts, excesses, self.problems, len(self.ledger.sessions), attempts, self.record)
 
     def save_logs(self, folder):
         shutil.rmtree(folder, ignore_errors=True)

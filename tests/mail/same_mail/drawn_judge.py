@@ -1,0 +1,235 @@
+# SPDX-License-Identifier: MIT
+"""Judge a drawn site by what its receivers have seen without and with slotshare. Nothing here asks slotshare.
+
+Mail is still queued when such a trial ends, so a message need not have arrived. It is *late* if it has arrived without
+slotshare, and its limit has since had room for LATE_S on end. Each allowance below is a cost that the manual states."""
+
+import collections
+import dataclasses
+import fnmatch
+import math
+import time
+
+from kit.trials import fates
+from kit.trials.limits import Limit, over_rate
+
+LATE_S = 120
+BUSY = 2  # a busy host answers 421 to further connections
+CONNECT_TIMEOUT_S = {"postfix": 30, "exim": 135}  # Exim waits for as long as the kernel repeats its SYN
+STALLING = ("hangs", "is unreachable")
+FAILING = ("answers 421", "answers 421 when busy", "is dead", "is unreachable")  # "Errors of a working host" in Exim's reference
+PUTTING_OFF = ("greylists some", "greylists all", "has full mailboxes")
+
+
+@dataclasses.dataclass
+class Target:
+    """One address of an MX host or a relay."""
+
+    name: str
+    address: str
+    behaviour: str
+    receiver: object = None  # until the trial ends; None if nothing answers
+    attempts: list = dataclasses.field(default_factory=list)  # the time of each SYN
+    sessions: list = dataclasses.field(default_factory=list)
+
+
+@dataclasses.dataclass
+class Destination:
+    domain: str
+    targets: list
+    limit: Limit
+    is_ordered: bool = True  # otherwise, the mail server chooses among the targets at random
+    is_relay: bool = False
+    width: int = 1  # the most recipients in a message
+
+    def has(self, *behaviours):
+        return any(target.behaviour in behaviours for target in self.targets)
+
+    def counters(self):
+        """Return the targets of each of the limit's counters."""
+        covered = [target for target in self.targets if fnmatch.fnmatch(target.name, self.limit.host or "*")]
+        return [[target] for target in covered] if self.limit.per == "host" else [covered]
+
+
+@dataclasses.dataclass
+class Record:
+    """One trial. Times are those of time.monotonic()."""
+
+    server: str
+    destinations: list
+    began: float
+    ended: float = math.inf
+    sent: dict = dataclasses.field(default_factory=dict)  # (message, recipient): when it was submitted
+    arrived: dict = dataclasses.field(default_factory=dict)  # a key of fates.keys(): when it has first arrived
+    stopped: tuple = (0, 0)  # from when until when the mail server was stopped
+    left_while_stopped: int = 0
+    processes: int = 0  # the most that have delivered mail at once
+    slow_runs: list = dataclasses.field(default_factory=list)  # times at which Exim's latest queue run had not ended for long
+
+    @property
+    def is_exim(self):
+        return self.server.startswith("exim")
+
+    def close(self, ledger, syns):
+        self.ended = time.monotonic()
+        for message in list(ledger.messages):
+            for key in fates.keys(message):
+                self.arrived.setdefault(key, message.latest)
+        for target in (target for destination in self.destinations for target in destination.targets):
+            target.attempts = syns.times(target.address)
+            target.sessions = list(target.receiver.sessions) if target.receiver else []
+            target.receiver = None
+
+    def destination_of(self, recipient):
+        """Return None for the bystander, unless its mail goes through the relay, too."""
+        return next((one for one in self.destinations if one.is_relay or recipient.endswith(f"@{one.domain}")), None)
+
+    def messages_to(self, destination):
+        return len({message for message, recipient in self.sent if self.destination_of(recipient) is destination})
+
+
+# Room
+
+
+def connections_at(record, targets, at):
+    timeout = CONNECT_TIMEOUT_S["exim" if record.is_exim else "postfix"]
+    return sum(sum(began <= at < began + timeout for began in target.attempts) if target.behaviour == "is unreachable" else
+               sum(session.began <= at < session.ended for session in target.sessions) for target in targets)
+
+
+def messages_within(targets, start, end):
+    """Windows count attempts, and Exim counts a message before it knows whether the receiver will hear of it."""
+    return sum(start <= at <= end for target in targets for session in target.sessions for at in session.offers or [session.began])
+
+
+def is_full(record, destination, targets, at):
+    limit = destination.limit
+    if limit.connections:
+        return connections_at(record, targets, at) >= limit.connections
+    if limit.connects:
+        return sum(at - limit.connects[1] <= began <= at for target in targets for began in target.attempts) >= limit.connects[0]
+    allowed, window = limit.messages or limit.recipients
+    cost = destination.width if limit.recipients else 1
+    return (messages_within(targets, at - window, at) + 1) * cost > allowed
+
+
+def is_stalled(record, destination, at):
+    return connections_at(record, [target for target in destination.targets if target.behaviour in STALLING], at) > 0
+
+
+def has_room(record, destination, at):
+    if record.stopped[0] <= at <= record.stopped[1]:
+        return False
+    # Mail in Exim's queue waits for a queue run, which any stalling address can keep.
+    if any(abs(at - seen) < 2 for seen in record.slow_runs) and any(is_stalled(record, one, at) for one in record.destinations):
+        return False
+    if destination is None:
+        return True
+    # Chance decides which mail meets a stalling address, or waits behind that mail, also without slotshare.
+    if not destination.is_ordered and is_stalled(record, destination, at):
+        return False
+    # slotshare learns a lower limit from a busy host.
+    if destination.has("answers 421 when busy") and connections_at(record, destination.targets, at):
+        return False
+    return not any(is_full(record, destination, targets, at) for targets in destination.counters())
+
+
+def spans_of_room(record, destination):
+    """Return the spans of time in which the destination's limit had room, each as [start, end]."""
+    spans, had_room = [], False
+    for second in range(int(record.ended - record.began) + 1):
+        at = record.began + second
+        if (room := has_room(record, destination, at)) and not had_room:
+            spans.append([at, at])
+        if had_room := room:
+            spans[-1][1] = at
+    return spans
+
+
+# The checks
+
+
+def late_mail(without, limited):
+    late = collections.defaultdict(list)
+    spans = {id(destination): spans_of_room(limited, destination) for destination in (*limited.destinations, None)}
+    for key, arrived_alone in sorted(without.arrived.items()):
+        mail = key[:2]
+        if mail not in without.sent or mail not in limited.sent:
+            continue
+        destination = limited.destination_of(key[1])
+        due = limited.sent[mail] + arrived_alone - without.sent[mail]
+        arrived = limited.arrived.get(key, math.inf)
+        if any(min(end, arrived) - max(start, due) > LATE_S for start, end in spans[id(destination)]):
+            late[id(destination)].append((key, due - limited.began, arrived - limited.began))
+
+    for destination in (*limited.destinations, None):
+        # A busy host turns other messages away in each trial, and those wait for the mail server's own retry.
+        turned_away = sum(len(target.attempts) - len(target.sessions) for target in destination.targets
+                          if target.behaviour == "answers 421 when busy") * destination.width if destination else 0
+        if len(cases := late[id(destination)]) > turned_away:
+            (message, recipient, kind), due, arrived = cases[0]
+            yield (f"{len(cases)} x late although its limit had room, such as the {kind} {message} to {recipient}: due at {due:.0f} s, "
+                   + ("never arrived" if arrived == math.inf else f"arrived at {arrived:.0f} s"))
+
+
+def changed_mail(without, limited):
+    """without, limited: the fates. Mail that has arrived only with slotshare must have arrived once, and no bounce may be new."""
+    def expected(key, copies):
+        return copies[:1] if key[2] == "mail" or key[1].startswith("unknown") else []
+
+    return fates.differences({key: without.get(key) or expected(key, copies) for key, copies in limited.items()}, limited)
+
+
+def allowed_attempts(record, destination, target, alone):
+    messages = record.messages_to(destination)
+    allowed = 2 * alone + 10
+    if target.behaviour not in (*FAILING, "refuses the login"):
+        allowed += messages  # mail that leaves later shares no connection, and with Exim none does
+    if record.is_exim and target.behaviour in FAILING:
+        allowed += 3 * messages  # in the first two minutes of an outage: at its arrival, and in two queue runs
+    return allowed
+
+
+def further_attempts(without, limited):
+    for before, destination in zip(without.destinations, limited.destinations, strict=True):
+        for alone, target in zip(before.targets, destination.targets, strict=True):
+            where = f"{target.name} at {target.address}, which {target.behaviour},"
+            logins = [sum(session.failed_logins for session in one.sessions) for one in (target, alone)]
+            if logins[0] > 2 * logins[1] + 5:
+                yield f"{where} had {logins[0]} failed logins instead of {logins[1]}"
+            elif len(target.attempts) > allowed_attempts(limited, destination, target, len(alone.attempts)):
+                yield f"{where} had {len(target.attempts)} attempts instead of {len(alone.attempts)}"
+
+
+def allowed_processes(record, alone):
+    if not record.is_exim:
+        return alone + 10 + 50  # half of the smtp processes may wait
+    waiters = 0
+    for destination in record.destinations:
+        limit = destination.limit
+        slots = limit.connections or (limit.connects or limit.messages or limit.recipients)[0]
+        waiters += min(5 * slots * len(destination.counters()), 100, record.messages_to(destination))
+    return alone + alone // 2 + 10 + waiters
+
+
+def excess_connections(record):
+    for destination in record.destinations:
+        for targets in destination.counters() if destination.limit.connects else ():
+            if destination.is_relay and destination.limit.domain:
+                continue  # a SYN does not show whose mail it is for
+            attempts = sorted((at, at, 1) for target in targets if target.sessions for at in target.attempts)
+            if excess := over_rate(attempts, *destination.limit.connects, record.began, sliding=True):
+                yield f"{targets[0].name} had {excess[0]} connections in {excess[1]:.1f} s at a limit of {destination.limit.connects}"
+
+
+def findings(without, limited):
+    """Yield a sentence for each way in which two outcomes of a drawn site differ by more than they may."""
+    yield from changed_mail(without.fates, limited.fates)
+    before, after = without.record, limited.record
+    yield from late_mail(before, after)
+    yield from further_attempts(before, after)
+    yield from excess_connections(after)
+    if after.processes > allowed_processes(after, before.processes):
+        yield f"{after.processes} processes have delivered mail at once instead of {before.processes}"
+    if after.left_while_stopped > before.left_while_stopped:
+        yield f"{after.left_while_stopped} queued messages have left while the mail server was stopped"

@@ -1,0 +1,183 @@
+# SPDX-License-Identifier: MIT
+"""The site that a seed has drawn (drawn_choices.py). Its mail server has the default timers, and nobody flushes the queue.
+
+Each destination gets a burst of mail. Single messages to working mailboxes follow, also to a bystander without a limit. Both
+trials last equally long, and end before Postfix or Exim would retry what a receiver has deferred. The seed fixes the site, the
+mail and the operator's schedule, but not the timing of the mail server."""
+
+import contextlib
+import math
+import os
+import random
+import threading
+import time
+
+import drawn_choices
+from drawn_judge import BUSY, Destination, Record, Target
+from kit.syn_log import SynLog
+from kit.trials.trial import SENDER, mixed
+
+FIRST_WINDOW_S = 63  # after a boot, mail under a rate limit waits for one window
+DURATION_S = 320  # from the end of the burst, as the other times
+STOPPED_S = 30
+SINGLES_AT = (15, 40, 65, 90, 115)
+BURSTS = {"a few": (12, 1), "a campaign": (100, 1), "lists": (12, 4)}  # messages, and recipients in each
+LIMITS = {"connections": {"connections": 3}, "message_rate": {"messages": (10, 60)}, "recipient_rate": {"recipients": (20, 60)},
+          "connection_rate": {"connects": (10, 60)}, "sender's quota": {"recipients": (60, 3600), "per": "sender"}}
+RELAY, LOGIN, PASSWORD = "relay.example", "shop", "secret"
+GREYLISTED, MAILBOX_FULL = "450 4.2.0 Greylisted, try again in five minutes", "452 4.2.2 The mailbox is full"
+
+
+def recipient_rule(behaviour):
+    """The first word of a recipient says what a receiver knows of it."""
+    def refuse(recipient):
+        is_odd = recipient.startswith("odd")
+        if behaviour == "greylists all" or (behaviour == "greylists some" and is_odd):
+            return GREYLISTED
+        if behaviour == "has full mailboxes" and is_odd:
+            return MAILBOX_FULL
+        return "550 5.1.1 no such user" if recipient.startswith("unknown") else None
+    return refuse
+
+
+def add_target(t, rng, name, behaviour, is_relay):
+    """Give a host one more address, which behaves like this."""
+    address, receiver = t.address(name), None
+    if behaviour == "is unreachable":
+        t.drop_syns(address)
+    elif behaviour != "is dead":
+        options = {"answers 421": {"greeting": "421 4.3.2 Service not available"}, "answers 421 when busy": {"accepts": BUSY},
+                   "refuses the login": {"refuse_login": rng.choice(["535 5.7.8 Wrong password", "454 4.7.0 Log in later"])},
+                   "is slow": {"greeting_s": 4, "message_s": 2}, "hangs": {"hangs": True, "pipelining": False}}.get(behaviour, {})
+        passwords = {LOGIN: PASSWORD} if is_relay or behaviour == "refuses the login" else None
+        receiver = t.receiver(name, address=address, refuse=recipient_rule(behaviour), passwords=passwords,
+                              **{"message_s": 0.7, **options})
+    return Target(name, address, behaviour, receiver)
+
+
+def add_limit(t, row, domain, names):
+    covers = row["covers"]
+    if covers == "the domain" and row["layout"] == "relay" and t.options.server == "postfix":
+        covers = "all hosts"  # Postfix counts a relay's mail under the name of the relay
+    where = {"the domain": {"domain": domain}, "all hosts": {"host": RELAY if row["layout"] == "relay" else f"*.{domain}"},
+             "each host": {"host": f"*.{domain}", "per": "host"},
+             "the first host": {"host": names[0]}, "the second host": {"host": names[1]}}[covers]
+    return t.limit(scope=False, **where, **LIMITS[row["limit"]])
+
+
+def add_destination(t, rng, row, domain):
+    layout = row["layout"]
+    names = {"relay": [RELAY] * 2, "two addresses": [f"mx.{domain}"] * 2}.get(layout, [f"mx1.{domain}", f"mx2.{domain}"])
+    behaviours = [behaviour for behaviour in (row["first"], row["second"]) if behaviour != "is absent"]
+    targets = [add_target(t, rng, name, behaviour, layout == "relay") for name, behaviour in zip(names, behaviours)]
+    if layout == "relay":
+        t.mx(f"mx.{domain}", [domain])
+    else:
+        for n, name in enumerate(dict.fromkeys(target.name for target in targets)):
+            t.mx(name, [domain], 10 + 10 * n * (layout == "backup MX"))
+    if layout == "equal MX" or row["first"] == "answers 421 when busy":
+        t.alike("host", *names)
+    return Destination(domain, targets, add_limit(t, row, domain, names), is_ordered=layout == "backup MX" or len(targets) == 1,
+                       is_relay=layout == "relay", width=BURSTS[row["mail"]][1])
+
+
+def start(t, row, destinations):
+    relay = f"{RELAY}:25" if destinations[0].is_relay else ""
+    asking = sorted({target.name for destination in destinations for target in destination.targets
+                     if target.receiver and target.receiver.passwords})
+    t.start(bridge=True, relay=relay, **t.server_class.drawn_settings(row["queue"], asking, LOGIN, PASSWORD))
+
+
+def burst(rng, row, domain):
+    count, width = BURSTS[row["mail"]]
+    odd = rng.choice([0.25, 0.75, 1])  # the part that some hosts put off
+
+    def recipient(n):
+        return f"{'odd' if rng.random() < odd else 'unknown' if rng.random() < 0.1 else 'known'}{n}@{domain}"
+    return [(SENDER, [recipient(f"{n}x{i}") for i in range(width)]) for n in range(count)]
+
+
+def send(t, intake, messages, record):
+    """A client sends a few messages in each connection, so Exim begins to deliver each at once."""
+    for n in range(0, len(messages), 5):
+        at = time.monotonic()
+        for sent in t.send(messages[n:n + 5], by={"SMTP": "submit", "sendmail": "sendmail", "jobs": "send_in_jobs"}[intake]):
+            record.sent.update({(sent.identity, recipient): at for recipient in sent.recipients})
+
+
+def stop_for_a_while(t, record):
+    """While the mail server is stopped, a local program sends a message. That must not release the queue."""
+    began = time.monotonic()
+    with t.killing():
+        t.each("stop")
+    time.sleep(3)
+    quiet_since = time.monotonic()
+    local = t.send([(SENDER, f"known-local@{destination.domain}") for destination in record.destinations], "local", by="sendmail")
+    time.sleep(STOPPED_S)
+    record.left_while_stopped = sum(message.latest > quiet_since and b"<local" not in message.text for message in list(t.ledger.messages))
+    record.sent.update({(sent.identity, sent.recipients[0]): quiet_since for sent in local})
+    t.each("start")
+    t.until_ready()
+    record.stopped = (began, time.monotonic())
+
+
+def restart_slotshare(t):
+    for server in t.servers if t.with_slotshare else ():
+        server.bridge.kill(15)
+        server.bridge.run()
+        server.restart_adapter()
+
+
+def restart_mail_server(t):
+    with t.killing():
+        t.each("restart")
+    t.until_ready()
+
+
+def watch_processes(t, record):
+    host, runs = t.servers[0].host, {}  # when each process of Exim's regular queue runs was first seen
+    while record.ended == math.inf:
+        now, pids = time.monotonic(), host.processes(t.server_class.deliverers.__contains__)
+        record.processes = max(record.processes, len(pids))
+        with contextlib.suppress(ProcessLookupError):
+            runs = {pid: runs.get(pid, now) for pid in pids if host.read(f"/proc/{pid}/cmdline").endswith(("\0-q\0", "\0-qq\0"))}
+        if any(10 < now - began < 60 for began in runs.values()):
+            record.slow_runs.append(now)
+        time.sleep(2)
+
+
+def site(rows, seed, t):
+    os.setsid()  # Linux shares CPU time by session, and many sites run side by side
+    rng = random.Random(seed)
+    destinations = [add_destination(t, rng, row, f"d{n}.example") for n, row in enumerate(rows)]
+    t.receiver("mx.free.example", "free.example")
+    start(t, rows[0], destinations)
+    syns = SynLog()
+    time.sleep(FIRST_WINDOW_S)
+
+    intake, record = rows[0]["intake"], Record(t.options.server, destinations, time.monotonic())
+    threading.Thread(target=watch_processes, args=(t, record), daemon=True).start()
+    send(t, intake, mixed(*(burst(rng, row, destination.domain) for row, destination in zip(rows, destinations))), record)
+
+    began = time.monotonic()
+    domains = [*(destination.domain for destination in destinations), "free.example"]
+    operate = {"does nothing": lambda: None, "restarts the mail server": lambda: restart_mail_server(t),
+               "stops the mail server": lambda: stop_for_a_while(t, record), "restarts slotshare": lambda: restart_slotshare(t)}
+    schedule = [(rng.uniform(0, 70), operate[rows[0]["operator"]]),
+                *((at, lambda at=at: send(t, intake, [(SENDER, f"known-at{at}@{domain}") for domain in domains], record))
+                  for at in SINGLES_AT), (DURATION_S, lambda: None)]
+    for at, step in sorted(schedule, key=lambda entry: entry[0]):
+        t.until("the time has come", lambda at=at: time.monotonic() >= began + at, progress=time.monotonic)
+        step()
+
+    record.close(t.ledger, syns)
+    t.record = record
+
+
+def site_of(server, seed):
+    rows = drawn_choices.rows_of(server, seed)
+
+    def function(t):
+        site(rows, seed, t)
+    function.__doc__ = " | ".join(drawn_choices.describe(rows))
+    return function

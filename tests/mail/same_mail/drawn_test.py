@@ -1,0 +1,91 @@
+#!/usr/bin/env -S sh -c 'exec "${0%/*}/../../kit/python" "$0" "$@"'
+# SPDX-License-Identifier: MIT
+# Labels: quick unsanitized
+"""A round of seeds covers all pairs of choices, and the judge of drawn sites finds each kind of fault, but no stated cost."""
+
+import math
+import types
+import unittest
+
+import drawn_choices
+import drawn_judge
+from drawn_judge import Destination, Record, Target
+from kit.fake_receiver import Session
+from kit.trials.fates import Arrival
+from kit.trials.limits import Limit
+
+MAIL = ("m0", "known0@d0.example", "mail")
+COPY = Arrival("mx", 25, "a", "mta", True, "", "", "s@example", True)
+
+
+class Choices(unittest.TestCase):
+    def test_a_round_covers_all_pairs(self):
+        for first in (1, 1 + 200 * drawn_choices.ROUND):
+            self.assertEqual(drawn_choices.missing_pairs("exim-light", range(first, first + drawn_choices.ROUND)), [])
+
+    def test_a_few_seeds_miss_pairs(self):
+        self.assertGreater(len(drawn_choices.missing_pairs("exim-light", range(1, 4))), 500)
+
+    def test_sites_are_possible(self):
+        for seed in range(1, 1 + drawn_choices.ROUND):
+            rows = drawn_choices.rows_of("exim-light", seed)
+            self.assertFalse(drawn_choices.pairs_of(rows) & drawn_choices.IMPOSSIBLE)
+            self.assertEqual(len({(row["intake"], row["operator"], row["queue"]) for row in rows}), 1)
+            self.assertTrue(len(rows) == 1 or all(row["layout"] != "relay" for row in rows))
+
+
+def session(began, ended, **fields):
+    return Session("mx", "a", began, ended, **fields)
+
+
+def outcome(arrived=1.0, sessions=(), attempts=None, behaviour="accepts", limit=None, copies=1, server="postfix", **fields):
+    """One message was sent at the time 0."""
+    target = Target("mx", "192.0.2.1", behaviour, None, attempts or [one.began for one in sessions], list(sessions))
+    record = Record(server, [Destination("d0.example", [target], limit or Limit(connections=1))], 0, 300, {MAIL[:2]: 0},
+                    {MAIL: arrived} if arrived < math.inf else {}, **fields)
+    return types.SimpleNamespace(record=record, fates={MAIL: [COPY] * copies} if arrived < math.inf else {})
+
+
+class Judge(unittest.TestCase):
+    def found(self, without=None, **fields):
+        return " ".join(drawn_judge.findings(without or outcome(), outcome(**fields)))
+
+    def test_late_mail(self):
+        self.assertEqual(self.found(arrived=100), "")
+        self.assertIn("arrived at 130 s", self.found(arrived=130))
+        self.assertIn("never arrived", self.found(arrived=math.inf))
+        self.assertEqual(self.found(outcome(arrived=math.inf), arrived=math.inf), "")
+
+    def test_a_full_limit_excuses_only_while_it_is_full(self):
+        self.assertEqual(self.found(arrived=math.inf, sessions=[session(0, 200)]), "")
+        self.assertIn("late", self.found(arrived=math.inf, sessions=[session(0, 150)]))
+        for limit in Limit(messages=(1, 60)), Limit(recipients=(1, 60)), Limit(connects=(1, 60)):
+            self.assertEqual(self.found(arrived=170, sessions=[session(1, 2)], limit=limit), "")
+            self.assertIn("late", self.found(arrived=190, sessions=[session(1, 2)], limit=limit))
+
+    def test_a_stopped_server(self):
+        self.assertEqual(self.found(arrived=200, stopped=(90, 110)), "")
+        self.assertIn("while the mail server was stopped", self.found(left_while_stopped=1))
+
+    def test_copies_and_bounces(self):
+        self.assertIn("2 times instead of 1", self.found(copies=2))
+        self.assertIn("2 times instead of 1", self.found(outcome(arrived=math.inf), copies=2))
+        for recipient, count in (("known0@d0.example", 1), ("unknown0@d0.example", 0)):
+            self.assertEqual(len(list(drawn_judge.changed_mail({}, {("m0", recipient, "notice (failed)"): [COPY]}))), count)
+
+    def test_logins_and_attempts(self):
+        self.assertEqual(self.found(sessions=[session(0, 1, failed_logins=5)]), "")
+        self.assertIn("6 failed logins instead of 0", self.found(sessions=[session(0, 1, failed_logins=6)]))
+        self.assertIn("12 attempts", self.found(attempts=range(12), behaviour="is dead"))
+        self.assertEqual(self.found(attempts=range(12), behaviour="is dead", server="exim-light"), "")
+
+    def test_a_rate_of_connections(self):
+        self.assertIn("had 2 connections", self.found(sessions=[session(1, 2), session(9, 10)], limit=Limit(connects=(1, 60))))
+
+    def test_processes(self):
+        self.assertEqual(self.found(processes=11, server="exim-light"), "")
+        self.assertIn("30 processes", self.found(processes=30, server="exim-light"))
+
+
+if __name__ == "__main__":
+    unittest.main()
