@@ -153,6 +153,26 @@ def no_third_session_after_a_wait(t):
 
 
 @site(*POSTFIX)
+def next_host_is_dead(t):
+    """The first host greylists a burst. Postfix alone has had sessions there, so the dead backup does not suspend the domain."""
+    first = t.receiver("mx1.one.example", "one.example", refuse=lambda recipient: LATER if recipient.startswith("u") else None)
+    t.mx("mx2.one.example", ["one.example"], 20)
+    t.address("mx2.one.example")
+    closed = t.limit(host="mx2.one.example", connections=2, closed=True)
+    t.limit(per="sender", scope=False, recipients=(200, 3600))  # so that the closed limit itself suspends nothing
+    t.start(bridge=True)
+    t.send(to("one.example", 12))
+    t.until("the first host has deferred all", lambda: len(t.ledger.refusals) >= 12)
+    time.sleep(2)
+    t.open(closed)
+    t.until("the backup was tried for all", lambda: t.log().count("Connection refused)") >= 12, lambda: len(t.log()))
+    t.until_arrived(t.send([(SENDER, "known@one.example")]), "a later message has arrived")
+
+    first.refuse = None
+    t.finish(flush=True)
+
+
+@site(*POSTFIX)
 def back_to_a_full_equal_host(t):
     """Mail that was sent on to an equal host, and is deferred there, returns to the one that had no slot."""
     t.receiver("mx1.one.example", "one.example", message_s=0.5)

@@ -33,6 +33,8 @@
  * The requests with a "?" get an answer, possibly after a long wait: one character of enum verdict,
  * followed by the reason if it is a refusal, and by "DOMAIN HOST" if it allows a reuse. Each
  * answer of a job that has sent DUE can be preceded by a packet with VERDICT_BY_SENDER.
+ * If a job continues a delivery whose mail a receiver has deferred, that 4xx reply is the reason of
+ * each VERDICT_NOT_THIS for an address that it passes over. No other reason begins with a digit.
  *
  * After an upgrade, smtp processes with the earlier shim talk to the new watcher for some minutes,
  * so a later watcher must still understand this version.

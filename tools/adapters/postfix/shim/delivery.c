@@ -16,6 +16,9 @@
  * - After a few failures, it suspends the destination for all senders. So where limits depend on
  *   senders, the report of a refusal to the queue manager omits the status.
  *
+ * Postfix blames no destination with which it has completed a session (smtp_trouble.c). If that
+ * was before a refusal, the delivery that continues the work omits the status, too.
+ *
  * A delivery has three independent states. Each begins in its first row:
  *
  *   state    from          event                                  to
@@ -77,6 +80,7 @@ static struct delivery {
     bool was_rejected;        /* the last session got a 5xx for the mail, and no 4xx came before */
     bool was_deferred;        /* a receiver has answered the mail with a 4xx */
     bool has_had_transaction; /* a session has come as far as MAIL FROM */
+    bool continues_session;   /* it continues a delivery that has had a complete session */
 
     /* After VERDICT_EQUAL_HOST, hosts must have the domain and the preference of `names`. */
     bool is_restricted;
@@ -347,6 +351,23 @@ static enum verdict ask_watcher_with_retry(const char *request, char reason[REAS
     return await_answer_with_retry(request, reason);
 }
 
+/* Refuse one address. No limit has caused that. So if the delivery has had a transaction, an early
+ * retry would ask a receiver again too soon. */
+static void refuse_address(const char *reason) {
+    char text[REASON_BYTES];
+
+    const bool is_earlier_reply = reason[0] == '4';
+    if (is_earlier_reply) {
+        delivery.continues_session = may_remember_history();
+        (void)snprintf(text, sizeof text, "not tried: this delivery has already had the reply %.*s",
+                       REPLY_BYTES, reason);
+        reason = text;
+    }
+
+    const bool has_asked_receiver = delivery.has_had_transaction || delivery.continues_session;
+    set_deferral_reason(reason, /* retry_early = */ !has_asked_receiver);
+}
+
 /* Record the watcher's answer in the delivery, with the reason if it is a refusal.
  * @return `verdict` if it allows the step. Otherwise VERDICT_DEFER, which to callers means only
  *         "fail this call": the state of refusal decides about later ones */
@@ -366,9 +387,7 @@ static enum verdict apply_watcher_verdict(enum verdict verdict, const char *reas
         set_deferral_reason(reason, /* retry_early = */ true);
         return VERDICT_DEFER;
     case VERDICT_NOT_THIS:
-        /* No limit has caused this refusal. So if the delivery has had a transaction, an early
-         * retry would ask a receiver again too soon. */
-        set_deferral_reason(reason, /* retry_early = */ !delivery.has_had_transaction);
+        refuse_address(reason);
         return VERDICT_DEFER;
     case VERDICT_NONE:
         return refuse_delivery("slotshare-watcher does not answer: run 'slotshare postfix check'",
@@ -453,6 +472,9 @@ void delivery_after_read(int fd, const char *data, size_t size) {
 /* If this write is the report to the queue manager, pass its outcome on to the watcher. */
 static void note_report_to_queue_manager(int fd, const char *data, size_t size) {
     delivery.outcome = queue_manager_on_write(&queue_manager, fd, data, size);
+    if (delivery.outcome == OUTCOME_FAILED && delivery.continues_session) {
+        delivery.outcome = OUTCOME_SERVED;
+    }
 
     if (delivery.outcome == OUTCOME_FAILED && !delivery.owes_done) {
         report_failed_lookup_to_watcher();
@@ -480,7 +502,9 @@ void delivery_before_write(int fd, const char *data, size_t size) {
 }
 
 ssize_t delivery_write_refusal_to_qmgr(int fd, const char *data, size_t size) {
-    if (!delivery.is_by_sender || !delivery_was_refused_by_limit()) {
+    const bool is_blameless =
+        delivery_was_refused_by_limit() ? delivery.is_by_sender : delivery.continues_session;
+    if (!is_blameless) {
         return 0;
     }
     return queue_manager_write_without_status(&queue_manager, fd, data, size);

@@ -81,7 +81,7 @@ void delivery_request_turn(const char *domain, const char *hosts);
 void delivery_before_write(int fd, const char *data, size_t size);
 void delivery_after_read(int fd, const char *data, size_t size);
 
-/** If this is the report of a refusal that must not count against its destination, write it.
+/** If this is the report of a deferral that must not count against its destination, write it.
  * @return as write(); 0: it is something else */
 ssize_t delivery_write_refusal_to_qmgr(int fd, const char *data, size_t size);
 

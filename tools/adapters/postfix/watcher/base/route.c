@@ -164,8 +164,10 @@ void route_refresh_limits(struct route *route, unsigned recipients, int max_age_
 
 uint64_t route_line_key(const struct route *route, const struct bound *bound) {
     if (bound_is_pace(bound) && route->is_paused) {
-        /* The factor makes the order of the two hashes matter. */
-        return bound->id + 3 * limits_hash_name(route->identity) + limits_hash_name(route->domain);
+        /* All senders at a paced domain pause together. The factor makes the order of the two
+         * hashes matter. */
+        const char *senders = bound_is_by_sender(bound) ? route->binding : route->identity;
+        return bound->id + 3 * limits_hash_name(senders) + limits_hash_name(route->domain);
     }
 
     const bool limits_slots = bound->window_ms == 0;

@@ -304,8 +304,7 @@ void connect_try_to_admit(struct job *job) {
 
     const struct path path = connection_path_of_job(job);
     if (resume_passes_over(job, job->request.domain, &path)) {
-        job_send_verdict(job, VERDICT_NOT_THIS,
-                         "not tried: this delivery continues an earlier one");
+        job_send_verdict(job, VERDICT_NOT_THIS, resume_reason(job));
         return;
     }
 

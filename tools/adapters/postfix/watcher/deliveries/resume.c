@@ -7,6 +7,7 @@
  * entry that has a key, or else the entry to replace. Losing a record costs only an attempt. */
 #include "tools/adapters/postfix/watcher/deliveries/resume.h"
 
+#include <stdio.h>
 #include <string.h>
 
 #include "shm/util/cache.h"
@@ -55,6 +56,16 @@ bool resume_is_active(const struct job *job) {
     return job->visits.inherited > 0;
 }
 
+/* The reply becomes part of a deferral's reason, which Postfix logs and stores. */
+static void keep_reply(struct visits *visits, const char *reply) {
+    (void)snprintf(visits->reply, sizeof visits->reply, "%.*s", VISIT_REPLY_BYTES - 1, reply);
+    for (char *byte = visits->reply; *byte != '\0'; byte++) {
+        if (*byte < ' ' || *byte > '~') {
+            *byte = ' ';
+        }
+    }
+}
+
 void resume_note_visit(struct job *job, const struct connection *connection) {
     /* No batch of the message may pass over a host that takes mail. And if a connection from the
      * cache fails before its transaction, it may only have been too old. */
@@ -71,6 +82,12 @@ void resume_note_visit(struct job *job, const struct connection *connection) {
     }
     if (has_had_transaction) {
         visits->sessions++;
+    }
+
+    /* After a 421, the receiver hangs up, so that session is not complete. */
+    if (job->result.progress == PROGRESS_MAIL_DEFERRED &&
+        strncmp(job->result.reply, "421", 3) != 0) {
+        keep_reply(visits, job->result.reply);
     }
 }
 
@@ -89,6 +106,13 @@ bool resume_passes_over(const struct job *job, const char *domain, const struct 
         return true;
     }
     return contains_path(visits->path, visits->inherited, limits_hash_name(path->text));
+}
+
+const char *resume_reason(const struct job *job) {
+    if (job->visits.reply[0] != '\0') {
+        return job->visits.reply;
+    }
+    return "not tried: this delivery continues an earlier one";
 }
 
 void resume_save(const struct job *job, const struct path *stopped_at) {

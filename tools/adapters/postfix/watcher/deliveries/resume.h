@@ -17,6 +17,7 @@
 #include "tools/adapters/postfix/watcher/base/connection.h"
 
 enum { VISITS_MAX = 8 }; /* Postfix's default for smtp_mx_address_limit is 5 */
+enum { VISIT_REPLY_BYTES = 120 };
 
 /** The addresses that a delivery has tried, and that have taken none of its mail. */
 struct visits {
@@ -24,6 +25,8 @@ struct visits {
     unsigned count;
     unsigned inherited; /**< how many of them are from before a deferral; these come first */
     unsigned sessions;  /**< those with a transaction, which smtp_mx_session_limit counts */
+    /** The 4xx with which a complete session has deferred the mail; "": there was none. */
+    char reply[VISIT_REPLY_BYTES];
 };
 
 struct job;
@@ -43,6 +46,9 @@ bool resume_has_session_left(const struct job *job);
 /** Would Postfix have left out this address, if no limit had stopped the delivery?
  * @param domain  the next hop that has it, which can be a fallback relay */
 bool resume_passes_over(const struct job *job, const char *domain, const struct path *path);
+
+/** Return the reason for an address that the job passes over, as protocol.h describes it. */
+const char *resume_reason(const struct job *job);
 
 /** Keep the job's visits for the watcher's retry.
  * @param stopped_at  the address at which a limit has stopped it; NULL: it has left the last one */
