@@ -86,6 +86,7 @@ static json_t *describe_limit(const struct conf *conf, const struct conf_limit *
         {"is_unlimited", json_boolean(limit->limit < 0 && limit->hours == 0)},
         {"per_binding", json_boolean((count_per & CONF_PART_BINDING) != 0)},
         {"per_address", json_boolean(conf_counts_per_address(limit))},
+        {"per_sender", json_boolean((count_per & CONF_PART_SENDER) != 0)},
         {"counts_messages", json_boolean(conf_counts_messages(limit->option))},
         {"is_recipient_quota", json_boolean(conf_counts_recipients(limit->option) &&
                                             limit->seconds > CONF_SECONDS_STORED)},

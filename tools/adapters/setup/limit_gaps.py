@@ -36,6 +36,7 @@ class Section:
     is_unlimited: bool = False
     per_binding: bool = False
     per_address: bool = False
+    per_sender: bool = False
     counts_messages: bool = False
     is_recipient_quota: bool = False
 

@@ -15,6 +15,8 @@ from limit_gaps import Gap, Limits
 Options = dict[str, str]  # of a router or a transport
 
 USUAL_TRANSPORTS = {"remote_smtp", "remote_smtp_smarthost"}  # Debian's
+SERVER_DRIVERS = {"cyrus_sasl", "dovecot", "heimdal_gssapi", "tls"}  # of authenticators; the others can also be clients
+SERVER_OPTIONS = ("server_condition", "server_secret", "server_password", "server_param1")
 FIXED_FILE = r"lsearch[^{]*\{(/[^${}]+)\}"  # a lookup in a text file whose path has no variable
 BARE_LOOKUP = rf"\$\{{lookup\s*\{{[^{{}}]*\}}[^{{]*{FIXED_FILE}\s*\}}"  # it yields a value of that file as it is
 OPERAND = r"\s*\{(?:[^{}]|\{[^{}]*\})*\}"  # it can have one level of braces, as in {${lc:$domain}}
@@ -130,6 +132,22 @@ def relays_as_domains(hosts: set[str]) -> Gap:
                other_hosts_may_fill=True)
 
 
+# ---- logins ----
+
+def takes_logins(authenticator: Options) -> bool:
+    return authenticator.get("driver") in SERVER_DRIVERS or any(authenticator.get(name) for name in SERVER_OPTIONS)
+
+
+def login_gaps(setup: Setup) -> Iterator[Gap]:
+    if unnamed := [name for name, options in setup.authenticators.items() if takes_logins(options) and not options.get("server_set_id")]:
+        yield Gap(f"Exim does not name who logs in through the authenticator {' or '.join(unnamed)}, so these sections count that mail "
+                  "under its envelope sender, which the client chooses",
+                  "Give it the option server_set_id, such as server_set_id = $auth2 for PLAIN, and $auth1 for LOGIN",
+                  lambda section: ["count_per = sender"] * section.per_sender + section.named_senders())
+    elif not any(options.get("server_set_id") for options in setup.authenticators.values()):
+        yield limit_gaps.missing_logins("Exim")
+
+
 # ---- reused connections ----
 
 def reuse_gaps() -> Iterator[Gap]:
@@ -145,9 +163,8 @@ def gaps(limits: Limits, setup: Setup) -> Iterator[Gap]:
     if bindings is not None:
         yield from binding_gaps(setup, bindings)
     yield from address_gaps(limits, setup, bindings)
+    yield from login_gaps(setup)
 
-    if not any(options.get("server_set_id") for options in setup.authenticators.values()):
-        yield limit_gaps.missing_logins("Exim")
     if hosts := relays(setup):
         yield limit_gaps.unreached_hosts("Exim", with_canonical_names(hosts))
         yield relays_as_domains(hosts)
