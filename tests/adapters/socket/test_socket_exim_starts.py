@@ -37,6 +37,9 @@ class StartsTest(Case):
         self.service = self.start(os.path.join(BUILD, "bin", "slotshare-socket"), "--socket", self.socket,
                                   "--config", self.config(LIMITS))
         eventually("the service listens", lambda: request(self.socket, "hello"))
+        os.symlink("/bin/sh", self.path("exim4"))
+        self.start(self.path("exim4"), "-c", "kill -STOP $$", "-bd")  # stands for the daemon
+        eventually("the daemon runs", lambda: self.call("pgrep", "-f", f"^{self.path('exim4')} ")[0] == 0)
         self.ids = (f"1xkNl7-{number:06}-2z" for number in itertools.count())
         self.host = "three.example"
 
@@ -109,6 +112,19 @@ class StartsTest(Case):
         queued = self.queue(1)
         self.assertEqual(self.deliver(more=""), [])
         self.assertEqual(self.deliver(), queued)
+
+    def test_only_queue_runs_and_mail_from_the_network_start_others(self):
+        def deliver_at_once(sender, *events):
+            message = next(self.ids)
+            with self.process() as ask:
+                lines = [self.line(message, event).replace("runner", f"sender={sender}") for event in (*events, "msg:delivery")]
+                return ask(lines)[-1].split(" ")[1:]
+
+        queued = self.queue(1)
+        self.assertEqual(deliver_at_once("uid:33", "address"), [])
+        self.assertEqual(deliver_at_once("", "address"), [], "a bounce can come from a local job, too")
+        self.assertEqual(deliver_at_once("from:ann@shop.example"), [], "exim -M does not ask before routing")
+        self.assertEqual(deliver_at_once("from:ann@shop.example", "address"), queued)
 
     def test_mail_that_is_held_before_routing_is_started_again(self):
         queued = self.queue(1)

@@ -1,6 +1,8 @@
 # SPDX-License-Identifier: MIT
 """Sites in which deliveries start the mail that a limit has left in Exim's queue. They have no periodic queue runs."""
 
+import time
+
 from kit.trials.mail_server import OUTPUT
 from kit.trials.trial import SENDER, site, to
 from sites import EXIM
@@ -84,3 +86,49 @@ def backlog_in_a_named_queue(t):
         t.servers[0].host.run("exim4", "-MG", "bulk", *(sent.queue_id for sent in mail))
     t.open(limit)
     starts_nothing(t, mail, "-qGbulk")
+
+
+@site(*EXIM)
+def backlog_without_a_daemon(t):
+    """The operator has stopped Exim, and sends one message by hand. The others stay."""
+    _, limit, mail = hold_backlog(t, 6)
+    t.each("stop")
+    t.open(limit)
+    starts_nothing(t, mail[:1], "-q", mail[0].queue_id, mail[0].queue_id)
+    t.require(t.missing(mail) == 5, f"{t.missing(mail)} of 5 other messages have stayed")
+    run_queue(t, "-q")
+    t.finish()
+
+
+@site(*EXIM)
+def backlog_in_two_stages(t):
+    """The routing stage of -qq uses up no rate, so the second stage sends as much as each of them allows."""
+    for name in ("one", "two"):
+        t.receiver(f"mx.{name}.example", f"{name}.example")
+    t.limit(host="mx.one.example", connects=(6, 20))
+    t.limit(host="mx.two.example", messages=(6, 20))
+    t.start(queue_runs=False, macros="queue_only = true\n")
+    mail = t.send(to("one.example", 6) + to("two.example", 6))
+    time.sleep(22 if t.with_slotshare else 0)  # the first window
+    run_queue(t, "-qq")
+    t.until_arrived(mail, "one queue run has sent all mail")
+
+
+@site(*EXIM)
+def backlog_for_a_backup(t):
+    """The first host is dead, and the backup has one slot. Most of a burst waits in the queue, and not in processes."""
+    t.mx("mx1.one.example", ["one.example"])
+    t.address("mx1.one.example")
+    backup = t.receiver("mx2.one.example", "one.example", preference=20)
+    t.limit(host="mx2.one.example", connections=1)
+    t.start(queue_runs=False)
+    if t.with_slotshare:
+        backup.flowing.clear()
+
+    for message in to("one.example", 20):
+        t.send([message])
+        time.sleep(0.3)
+    processes = len(t.servers[0].host.processes(lambda name: name == "exim4"))
+    t.require(processes < 25, f"20 messages have {processes} processes")
+    backup.flowing.set()
+    t.finish()

@@ -265,6 +265,10 @@ void exim_answer_further_message(struct service *service, struct client *client,
                                  const struct facts *facts, struct transport *transport);
 void exim_handle_tcp_close_event(struct service *service, struct process *process);
 
+/** Find a transport with mail to this domain that waits for a slot.
+ * @return the host that it waits for; NULL: there is none */
+const char *transport_find_awaited_host(const struct service *service, const char *domain);
+
 /* ---- failure_events.c ---- */
 
 /** Answer the events about a failure. Exim also raises them if one of our limits has refused. */
@@ -276,12 +280,21 @@ void exim_answer_failure_event(struct service *service, struct client *client,
 /** Note that the address of the request has accepted mail, which ends its outage. */
 void host_errors_note_delivery(const struct facts *facts);
 
+/** Has the address of the request failed since it last accepted mail? */
+bool host_errors_is_failing(const struct facts *facts);
+
 /** Note the event msg:host:defer, after its reply was reported. If the outage is short, give the
  * host the short retry rule. @return whether the host gets that rule */
 bool host_errors_note_failure(struct service *service, const struct facts *facts,
                               struct transport *transport);
 
-/* ---- process_age.c ---- */
+/* ---- processes.c ---- */
+
+/** Can the transports of this process end before they try a host, because of -qq or -odqs? */
+bool process_may_only_route(pid_t pid);
+
+/** Does a daemon of Exim run? If /proc does not show that, assume so. */
+bool process_of_daemon_exists(void);
 
 /** Could an earlier service have refused this process? If /proc does not show when it started,
  * assume so, unless this service has seen its routing, or has run for long. */

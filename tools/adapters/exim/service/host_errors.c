@@ -11,6 +11,9 @@
  * An outage begins when its first failed connection was opened, and only a delivery ends it. A host
  * that hangs keeps slots from other mail, so a time-out counts from the last delivery. The
  * operator's retry rules always apply to old mail, so that it can still bounce.
+ *
+ * Relays lock an account after some failed logins, and a wrong password is no outage. So those
+ * count from the last delivery, too, and only the first few are excused.
  */
 #include <errno.h>
 #include <string.h>
@@ -20,6 +23,7 @@
 
 enum {
     ADDRESSES = 4096,            /* the size of the cache */
+    FAILED_LOGINS_MAX = 3,       /* that are excused after a delivery */
     SHORT_OUTAGE_MS = 120000,    /* longer than a receiver's window of a minute */
     OLD_MS = 24 * 60 * 60 * 1000 /* mail of this age gets no excuse */
 };
@@ -29,6 +33,7 @@ struct address_notes {
     struct cached cached;
     int64_t delivered_at;  /* 0: no delivery is known */
     int64_t failing_since; /* 0: it has had no error since the last delivery */
+    int64_t failed_logins; /* since the last delivery */
 };
 
 static struct address_notes *notes_of(const struct facts *facts) {
@@ -47,6 +52,31 @@ void host_errors_note_delivery(const struct facts *facts) {
     struct address_notes *notes = notes_of(facts);
     notes->delivered_at = service_clock();
     notes->failing_since = 0;
+    notes->failed_logins = 0;
+}
+
+bool host_errors_is_failing(const struct facts *facts) {
+    return notes_of(facts)->failing_since != 0;
+}
+
+/* Exim names the step that has failed only in its text (smtp_auth() in smtp.c). */
+static bool is_failed_login(const char *text) {
+    return strstr(text, " after AUTH ") != NULL || strstr(text, " in response to AUTH ") != NULL ||
+           strstr(text, "authentication required but ") != NULL;
+}
+
+/* Add this error to the outage of its address. @return whether that is still short */
+static bool note_error_in_outage(struct address_notes *notes, const char *text) {
+    /* Exim reports a time-out only as text, which must match strerror() of this process. */
+    bool counts_from_delivery = strstr(text, strerror(ETIMEDOUT)) != NULL;
+    if (is_failed_login(text)) {
+        counts_from_delivery = true;
+        notes->failed_logins++;
+    }
+
+    const int64_t began = counts_from_delivery ? notes->delivered_at : notes->failing_since;
+    return began != 0 && service_clock() - began < SHORT_OUTAGE_MS &&
+           notes->failed_logins <= FAILED_LOGINS_MAX;
 }
 
 bool host_errors_note_failure(struct service *service, const struct facts *facts,
@@ -61,11 +91,7 @@ bool host_errors_note_failure(struct service *service, const struct facts *facts
         notes->failing_since = MAX(transport->connected_at, notes->delivered_at);
     }
 
-    /* Exim reports a time-out only as text, which must match strerror() of this process. */
-    const bool has_timed_out = strstr(empty_if_null(facts->data), strerror(ETIMEDOUT)) != NULL;
-    const int64_t outage_began = has_timed_out ? notes->delivered_at : notes->failing_since;
-    const bool is_short_outage =
-        outage_began != 0 && service_clock() - outage_began < SHORT_OUTAGE_MS;
+    const bool is_short_outage = note_error_in_outage(notes, empty_if_null(facts->data));
     if (!is_short_outage || request->queued_ms >= OLD_MS || parent == NULL) {
         return false;
     }

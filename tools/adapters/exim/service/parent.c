@@ -25,6 +25,7 @@
  *     refuse_stopped_host()        none                  no                yes
  *     refuse_fallback_host()       none                  no                yes
  *     refuse_behind_probe()        is_postponed          no                no
+ *     refuse_for_next_host()       is_postponed          no                yes
  *
  * The probe of a part has these states. `until` ends no state, but only the wait of other batches.
  *
@@ -43,6 +44,7 @@
 #include "tools/adapters/exim/service/refund.h"
 #include "tools/adapters/exim/service/starts.h"
 #include "tools/adapters/lib/service/receipt.h"
+#include "tools/adapters/socket/line/look.h"
 
 enum {
     /* Exim forks a transport only when one of its processes is free (deliver.c:4621), which can
@@ -173,6 +175,29 @@ static bool needs_probe(struct service *service, const struct request *request) 
     return has_failed || (needs_refund && !is_futile);
 }
 
+/* Would a reservation use up a rate for a connection that may never be opened? The first stage of
+ * a queue run with -qq routes all mail, and nothing tells it from the second. So such a batch is a
+ * probe, too, unless it would be refused at once. */
+static bool must_not_reserve(struct service *service, const struct client *client) {
+    struct slotshare_explanation why;
+    struct limits_view limits;
+    if (read_limits_of_request(service, &client->request, &why, &limits) != SLOTSHARE_OK) {
+        return false;
+    }
+
+    bool has_rate = false;
+    for (const struct bound *bound = limits.bound; bound < limits.bound + limits.count; bound++) {
+        if (bound->window_ms != 0) {
+            has_rate = true;
+        }
+    }
+    if (!has_rate || limits_find_futile(&limits, client->request.wait_ms) != NULL) {
+        return false;
+    }
+    return process_may_only_route(client->pid) &&
+           (why.would_admit || !has_too_many_waiters(service, &client->request, &why));
+}
+
 /* Is a probe for this host under way? It is until Exim has forked its transport, and then for as
  * long as that process runs. transport.c ends it earlier, when the host has greeted. */
 static bool is_probing(const struct service *service, const struct probe *probe, uint64_t host) {
@@ -224,6 +249,9 @@ static void reserve(struct service *service, struct client *client) {
         client_append(client, "ok\n");
     } else if (large_message_must_yield(service, request)) {
         on_slot_reservation_failed(service, client, SLOTSHARE_FULL);
+    } else if (must_not_reserve(service, client)) {
+        begin_probe(part, host);
+        client_append(client, "ok\n");
     } else {
         acquire_slot_until_process_exit(service, client, &hooks);
     }
@@ -268,6 +296,25 @@ static void refuse_fallback_host(struct service *service, struct client *client,
     }
     drop_alias_of_other_host(request);
     leave_in_queue(service, client, SLOTSHARE_FULL);
+}
+
+/* While its first host fails, a batch would wait for the next one in its transport. Nothing bounds
+ * the waiters there, because a refusal would blame that host. So apply their bound here. That needs
+ * a transport that waits, so some mail always goes on, and finds out when the first host is back.
+ * @return true: the batch is refused */
+static bool refuse_for_next_host(struct service *service, struct client *client,
+                                 const struct facts *facts, struct part *part) {
+    struct request next = client->request;
+    next.to.host = transport_find_awaited_host(service, next.to.domain);
+    if (next.to.host == NULL || !host_errors_is_failing(facts) ||
+        check_slot_availability(service, &next) != SLOTSHARE_FULL) {
+        return false;
+    }
+
+    part_keep_from_fallback(part);
+    client->request.to.host = next.to.host;
+    leave_in_queue(service, client, SLOTSHARE_FULL);
+    return true;
 }
 
 /* With the first batch of a domain, begin its account, and add its recipients to the parent's. */
@@ -322,6 +369,9 @@ void exim_answer_after_routing(struct service *service, struct client *client,
     }
 
     prepare_reservation(service, request, facts, parent);
+    if (refuse_for_next_host(service, client, facts, part)) {
+        return;
+    }
     large_message_note_request(service, request);
     reserve(service, client);
 }

@@ -302,10 +302,26 @@ static bool has_room(struct service *service, const struct candidate *candidate,
     return limits_connections || started < UNLIMITED_MAX;
 }
 
+/* Did the client's own message come from a local program, or from Exim itself? */
+static bool is_local_mail(const struct facts *facts) {
+    const char *sender = empty_if_null(facts->request.sender);
+    return sender[0] == '\0' || strncmp(sender, "uid:", strlen("uid:")) == 0;
+}
+
+/* Does the client deliver for Exim's daemon, or for a queue run? starts.h says why that matters. */
+static bool may_start_others(const struct client *client, const struct facts *facts) {
+    const bool is_forced = part_of(&client->request)->recipients == 0; /* as by `exim -M` */
+    if (!facts->is_runner && (is_forced || is_local_mail(facts))) {
+        return false;
+    }
+    return process_of_daemon_exists();
+}
+
 void starts_append_ids(struct service *service, struct client *client, const struct facts *facts) {
     struct slotshare_explanation why;
     struct search search = {.host = exim_hash(client->request.to.host, 0)};
-    if (!facts->can_start || service_clock() >= candidates_until) {
+    if (!facts->can_start || service_clock() >= candidates_until ||
+        !may_start_others(client, facts)) {
         return;
     }
     if (read_limits_of_request(service, &client->request, &why, &search.limits) != SLOTSHARE_OK) {

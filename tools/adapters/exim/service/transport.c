@@ -86,6 +86,17 @@ static const struct request_hooks delivery_hooks = {.granted = on_slot_granted,
                                                     .counted = refund_note_counted};
 static const struct request_hooks callout_hooks = {.refused = answer_no_slot};
 
+const char *transport_find_awaited_host(const struct service *service, const char *domain) {
+    for (const struct client *client = service->clients; client != NULL; client = client->next) {
+        const struct request *request = &client->request;
+        if (client->waits && request->hooks == &delivery_hooks && request->id == NULL &&
+            strcmp(empty_if_null(request->to.domain), empty_if_null(domain)) == 0) {
+            return request->to.host;
+        }
+    }
+    return NULL;
+}
+
 /* ---- a connection ---- */
 
 static bool has_counted_message(struct lease *lease) {

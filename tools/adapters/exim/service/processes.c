@@ -1,14 +1,42 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Find out whether a delivery has begun before this service. An earlier service may then have
- * refused it hosts, of which this one knows nothing.
+ * Read from /proc what Exim's configuration cannot tell about its processes: their options, and
+ * whether a delivery has begun before this service. An earlier service may then have refused it
+ * hosts, of which this one knows nothing.
  */
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
 
+#include "shm/monitor/health/host.h"
 #include "shm/util/text.h"
 #include "tools/adapters/exim/service/delivery.h"
+
+bool process_may_only_route(pid_t pid) {
+    char words[1024] = ""; /* each ends with a zero byte, and the unused last one ends the list */
+    (void)read_proc_pid_file(pid, "cmdline", words, sizeof words - 1);
+
+    for (const char *word = words; *word != '\0'; word += strlen(word) + 1) {
+        if (strncmp(word, "-qq", strlen("-qq")) == 0 || strcmp(word, "-odqs") == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+bool process_of_daemon_exists(void) {
+    enum { KEPT_MS = 1000 }; /* a search reads all of /proc */
+    static int64_t known_until;
+    static bool exists;
+
+    if (service_clock() >= known_until) {
+        known_until = service_clock() + KEPT_MS;
+        /* A daemon listens, or starts queue runs at an interval, as with -q1m. */
+        exists = !host_lacks_process("exim*", "-bd*") ||
+                 !host_lacks_process("exim*", "-q*[0-9][smhdw]");
+    }
+    return exists;
+}
 
 /* @return when a process has started, in ticks since the boot; 0: unknown */
 static unsigned long long process_start_time(pid_t pid) {
