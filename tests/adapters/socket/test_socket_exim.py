@@ -9,6 +9,7 @@ import multiprocessing
 import os
 import re
 import socket
+import time
 import unittest
 
 from kit.support import BUILD, CONFIG, HOST, SLOTSHARE, Case, eventually
@@ -35,7 +36,8 @@ class EximTest(Case):
     def setUp(self):
         super().setUp()
         os.mkdir(self.path("run"))
-        self.start(os.path.join(BUILD, "bin", "slotshare-socket"), "--socket", self.path("run/socket"), "--config", self.config(LIMITS))
+        self.service = self.start(os.path.join(BUILD, "bin", "slotshare-socket"), "--socket", self.path("run/socket"),
+                                  "--config", self.config(LIMITS))
         eventually("the service listens", lambda: request(self.path("run/socket"), "hello"))
         self.begin_delivery()
 
@@ -62,21 +64,21 @@ class EximTest(Case):
         self.assertTrue(self.is_free("one.example"))
 
     def test_a_campaign_leaves_room_for_the_new_mail_of_others(self):
-        def is_turned_away(binding, number):
+        def is_turned_away(binding, number, domain):
             """The service has read both lines when it answers the first, and has finished them when it answers another client."""
             client = socket.socket(socket.AF_UNIX)
             self.addCleanup(client.close)
             client.connect(self.path("run/socket"))
-            client.sendall(f"hello\nexim event=routed message={binding}{number} recipients=3 binding={binding} "
-                           "host=one.example address=192.0.2.1\n".encode())
+            client.sendall(f"hello\nexim event=routed message={binding}{domain}{number} recipients=3 binding={binding} "
+                           f"sender=from:bounce-{number}@{domain}.example host=one.example address=192.0.2.1\n".encode())
             client.recv(1, socket.MSG_PEEK)
             request(self.path("run/socket"), "hello")
             return b"no mail waits" in client.recv(500)
 
         self.ask("host", "one.example")
         self.assertRegex(self.ask("tcp:connect", "one.example"), "^ok")
-        for binding, room in ("news", 5), ("alerts", 2), ("bills", 2), ("late", 1):
-            self.assertEqual([is_turned_away(binding, number) for number in range(room + 1)], [False] * room + [True], binding)
+        for binding, domain, room in ("news", "shop", 5), ("alerts", "shop", 2), ("news", "other", 2), ("late", "shop", 1):
+            self.assertEqual([is_turned_away(binding, number, domain) for number in range(room + 1)], [False] * room + [True], binding)
 
     def test_the_last_reply_stands_for_each_host_that_has_deferred(self):
         """Exim has no event for the others. The fourth refusal begins a pace."""
@@ -183,6 +185,32 @@ class EximTest(Case):
                 for event in "routed", "host", "tcp:connect", "tcp:close", "msg:host:defer":
                     self.ask(event, HOST, f"queued={age_s}", message)
                 self.assertEqual(self.pattern(), pattern, message)
+
+    def is_failure_excused(self, text):
+        with multiprocessing.get_context("fork").Pool(1) as self.delivery:
+            for event in "routed", "host", "tcp:connect", "tcp:close", "msg:host:defer":
+                self.ask(event, HOST, f"data={text}")
+            return self.pattern() != ""
+
+    def test_only_a_few_failed_logins_after_a_delivery_are_excused(self):
+        for text in ("-42:authentication required but authentication attempt(s) failed",
+                     "0:SMTP error from remote mail server after AUTH PLAIN ****: 454 4.7.0 Log in later"):
+            self.assertFalse(self.is_failure_excused(text), text)
+            self.begin_delivery()
+            self.ask("msg:delivery", HOST)
+            self.assertEqual([self.is_failure_excused(text) for _ in range(4)], [True, True, True, False], text)
+
+    def test_a_stopping_service_lets_a_new_client_write(self):
+        with socket.socket(socket.AF_UNIX) as client:
+            client.connect(self.path("run/socket"))
+            began = time.monotonic()
+            self.service.terminate()
+            time.sleep(0.3)
+            try:
+                client.sendall(b"hello")
+            except BrokenPipeError:
+                self.assertGreater(time.monotonic() - began, 1.9, "only a client that stalls may find it closed")
+            self.assertEqual(self.service.wait(), 0)
 
     def test_a_connection_from_before_a_restart_sends_no_message(self):
         self.assertRegex(self.ask("smtp:connect", HOST), "^no .*restarted")

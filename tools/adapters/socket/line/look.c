@@ -33,24 +33,36 @@ static int count_clients_waiting_for_limit(const struct service *service,
     return MAX(limit->waiting, count);
 }
 
-/* Count the clients that wait for a counter, and have their turns together with this request. */
-static int count_waiters_with_same_turn(const struct service *service,
-                                        const struct request *request, const char *counter) {
+/* Return the domain of a sender, or all of a name that has none. */
+static const char *domain_of_sender(const char *sender) {
+    const char *at_sign = strrchr(sender, '@');
+    return at_sign != NULL ? at_sign : sender;
+}
+
+/* Do two requests share the places for waiters? If the configuration has senders, each of them has
+ * places of its own. Otherwise, each domain of senders has, so that one customer's campaign sends
+ * no other customer's mail to a queue run. */
+static bool are_of_same_group(const char *identity, const char *other, bool by_sender) {
+    if (by_sender) {
+        return strcmp(identity, other) == 0;
+    }
+
+    const struct identity one = identity_split(identity);
+    const struct identity two = identity_split(other);
+    return strcmp(one.binding, two.binding) == 0 &&
+           strcmp(domain_of_sender(one.sender), domain_of_sender(two.sender)) == 0;
+}
+
+/* Count the clients that wait for a counter, and are of the same group as this request. */
+static int count_waiters_of_same_group(const struct service *service, const struct request *request,
+                                       const char *counter) {
     const char *identity = empty_if_null(request->to.binding);
     const bool by_sender = slotshare_uses_senders(service->segment.handle) == 1;
     int count = 0;
 
     for (const struct client *client = service->clients; client != NULL; client = client->next) {
-        if (!waits_for_counter(client, counter)) {
-            continue;
-        }
-
-        /* Mail takes turns by sender if the configuration has senders, and otherwise by binding. */
-        const char *other = empty_if_null(client->request.to.binding);
-        const bool has_same_turn = by_sender ? strcmp(identity, other) == 0
-                                             : strcmp(identity_split(identity).binding,
-                                                      identity_split(other).binding) == 0;
-        if (has_same_turn) {
+        if (waits_for_counter(client, counter) &&
+            are_of_same_group(identity, empty_if_null(client->request.to.binding), by_sender)) {
             count++;
         }
     }
@@ -71,7 +83,7 @@ bool has_too_many_waiters(const struct service *service, const struct request *r
     }
 
     if (is_new_mail_of_exim(request) &&
-        count_waiters_with_same_turn(service, request, limit->counter) < request->waiters) {
+        count_waiters_of_same_group(service, request, limit->counter) < request->waiters) {
         max_waiters *= 2;
     }
     return count_clients_waiting_for_limit(service, why) >= max_waiters;
