@@ -10,6 +10,10 @@
  *
  * Of that mail, it holds the refused *streams*: mail with the same binding, source address, sender
  * and recipient domain. The senders of VERP are one sender, and a relay's domains are one domain.
+ *
+ * A receiver can also limit the rate of a sender's domain (conf/backoff/domain_rate.h). That domain
+ * gets a pace of its own, in whose streams all senders at the domain or below it are one sender.
+ * While such a stream lasts, it takes the place of their own.
  */
 #include <slotshare/stat.h>
 
@@ -17,8 +21,9 @@
 
 /** The facts that decide which stream a reply is about. */
 struct pacing_reply {
-    const char *text; /**< not cut, unlike that of a report */
-    bool is_relay;    /**< it is about all domains of this host, unless it names a recipient */
+    const char *text;  /**< not cut, unlike that of a report */
+    bool is_relay;     /**< it is about all domains of this host, unless it names a recipient */
+    bool is_of_sender; /**< it is about the domain that it names, and slows no other sender */
 };
 
 /** Slow the stream of a connection after a refusal, unless the configuration says otherwise.

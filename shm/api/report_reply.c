@@ -16,6 +16,7 @@
 
 #include "base/macros.h"
 #include "conf/backoff/classify_reply.h"
+#include "conf/backoff/domain_rate.h"
 #include "shm/api/handle.h"
 #include "shm/api/pacing.h"
 #include "shm/api/reply_ring.h"
@@ -233,6 +234,12 @@ static int report_reply(slotshare *handle, const struct slotshare_connection *co
             (void)pacing_note_refusal(segment, connection, &report, full_reply,
                                       /* is_block = */ true);
         }
+    }
+
+    if (meaning == REPLY_IGNORED && reply_is_rate_of_domain(&rules, reply)) {
+        const struct pacing_reply of_sender = {
+            .text = reply, .is_relay = is_relay, .is_of_sender = true};
+        (void)pacing_note_refusal(segment, connection, &report, of_sender, /* is_block = */ false);
     }
 
     if (is_too_fast) {

@@ -18,6 +18,7 @@
 #include <time.h>
 
 #include "base/macros.h"
+#include "conf/backoff/domain_rate.h"
 #include "conf/backoff/policy.h"
 #include "conf/base/hash.h"
 #include "shm/segment/atomic_copy.h"
@@ -89,10 +90,16 @@ static uint64_t hash_text(const char *text) {
     return hash_name(text, strlen(text));
 }
 
+/* A counter has one pace for its receiver, and one for each domain of senders. */
+static uint64_t hash_counter(const struct pace_names *names) {
+    const char *domain = strstr(names->name, PACE_OF_DOMAIN);
+    return hash_text(names->counter) + (domain != NULL ? hash_text(domain) : 0);
+}
+
 struct pace_row *paces_find(const struct segment *segment, const struct pace_names *names) {
     const uint64_t now = clock_boot();
     const uint64_t name_key = hash_text(names->name);
-    const uint64_t counter_key = hash_text(names->counter);
+    const uint64_t counter_key = hash_counter(names);
     struct pace_row *row_of_counter = NULL;
     if (!paces_may_exist(segment, now) || !table_is_usable(segment)) {
         return NULL;
@@ -152,7 +159,7 @@ static struct pace_row *find_or_add_pace(const struct segment *segment,
     streams_free_of_pace(segment, (uint32_t)(row - segment->paces));
 
     store_word(&row->key, hash_text(names->name));
-    store_word(&row->counter, hash_text(names->counter));
+    store_word(&row->counter, hash_counter(names));
     atomic_copy_store(row->names, names, sizeof *names);
     increment_word(&row->id);
     return row;

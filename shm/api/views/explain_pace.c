@@ -13,6 +13,7 @@
 #include <string.h>
 
 #include "base/macros.h"
+#include "conf/backoff/domain_rate.h"
 #include "conf/ruleset/describe.h"
 
 /* A copy of a pace, with all that is needed to describe it. */
@@ -110,6 +111,9 @@ int explain_get_pace_details(const struct segment *segment, struct pace_row *row
     out->cause = SLOTSHARE_CAUSE_REPLY;
     out->unit = SLOTSHARE_UNIT_CONNECTIONS;
     out->flags = SLOTSHARE_DETAIL_PACE | SLOTSHARE_DETAIL_PER_NODE;
+    if (strstr(found.stat.name, PACE_OF_DOMAIN) != NULL) {
+        out->flags |= SLOTSHARE_DETAIL_BY_SENDER;
+    }
     out->limit = (int)found.stat.per_minute;
     out->base_limit = SLOTSHARE_UNLIMITED;
     out->until = found.stat.paused_until;

@@ -3,6 +3,7 @@
 #include <poll.h>
 #include <unistd.h>
 
+#include "conf/backoff/domain_rate.h"
 #include "shm/api/handle.h"
 #include "shm/table/paces.h"
 #include "tests/kit/c/shm_support.h"
@@ -90,6 +91,65 @@ PLACE_TEST(one_deferred_message_costs_nothing, NULL) {
         assert_true(attempt(handle, usual, i % 50 == 0 ? FAST : NULL));
     }
     assert_int_equal(stat_of(handle, "limit:g,binding:a").limit, 9);
+}
+
+#define OF_SHOP "421-4.7.28 An unusual rate from your DKIM\r\n421 4.7.28 domain [Shop.example  35]"
+
+/* Return whether a sender is held after 50 attempts that get this reply. */
+static bool is_slowed_by(slotshare *handle, const char *identity, const char *reply) {
+    int attempts = 0;
+    for (int i = 0; i < 50; i++) {
+        attempts += attempt(handle, (struct slotshare_connection){identity, "d", "mx"}, reply);
+    }
+    return attempts < 15;
+}
+
+static bool may_send(slotshare *handle, const char *identity) {
+    return attempt(handle, (struct slotshare_connection){identity, "d", "mx"}, NULL);
+}
+
+PLACE_TEST(the_rate_of_a_domain_slows_only_its_senders, NULL) {
+    static const struct {
+        const char *limits, *identity, *reply;
+        bool is_slowed;
+    } rows[] = {
+        {GOOGLE, "a,from:news@shop.example", OF_SHOP, true},
+        {GOOGLE, "a,ann@mail2.shop.example", OF_SHOP, true},
+        {GOOGLE, "a,ann@shop.example", "421 4.7.28 A rate of your SPF domain shop.example.", true},
+        {GOOGLE, "a,ann@shop.example", "421 4.7.28 Your SPF domain [shop.example.org]", false},
+        {GOOGLE, "a,ann@shop.example", "421 4.7.28 Your SPF domain [myshop.example]", false},
+        {GOOGLE, "a,ann@shop.example", "421 4.7.30 No DKIM domain [shop.example]", false},
+        {GOOGLE, "a,from:news@myshop.example", OF_SHOP, false},
+        {GOOGLE, "a,uid:33", OF_SHOP, false},
+        {GOOGLE, "a", OF_SHOP, false},
+        {GOOGLE "[defaults]\nignored = dkim domain\n", "a,ann@shop.example", OF_SHOP, false},
+        {GOOGLE "[defaults]\nback_off = 0% for 1h\n", "a,ann@shop.example", OF_SHOP, false},
+    };
+    for (size_t i = 0; i < sizeof rows / sizeof *rows; i++) {
+        slotshare *handle = open_with(place, rows[i].limits);
+        assert_int_equal(is_slowed_by(handle, rows[i].identity, rows[i].reply), rows[i].is_slowed);
+        assert_int_equal(may_send(handle, "a,from:bounce-7@shop.example"), !rows[i].is_slowed);
+        assert_true(may_send(handle, "a,bob@other.example"));
+        place_close(handle);
+    }
+}
+
+PLACE_TEST(a_domain_has_a_pace_of_its_own, NULL) {
+    slotshare *handle = open_with(place, GOOGLE);
+    assert_true(is_slowed_by(handle, "a,ann@shop.example", OF_SHOP));
+    const struct slotshare_pace_stat pace = only_pace(handle);
+    assert_string_equal(pace.name, "limit:g,binding:a,sender_domain:shop.example,pace");
+    assert_string_equal(pace.binding, "a,*@shop.example");
+
+    /* One refusal begins no pace, unless it joins that of the shop. */
+    assert_true(attempt(handle, usual, FAST));
+    assert_true(attempt(handle, usual, NULL));
+    assert_true(attempt(handle, usual, NULL));
+}
+
+PLACE_TEST(the_advised_rule_slows_a_sender_without_a_domain, NULL) {
+    slotshare *handle = open_with(place, GOOGLE "[defaults]\n" DOMAIN_RATE_RULE "\n");
+    assert_true(is_slowed_by(handle, "a,uid:33", OF_SHOP));
 }
 
 PLACE_TEST(what_is_slowed, NULL) {

@@ -36,6 +36,13 @@ class Mail(SendersCase):
             outcomes = {"recent": recent, "total": recent, "accepted_at": accepted_at, "reply": "451 no", "reply_at": now}
             self.assertRegex(self.answer({"name": "limit:far", "outcomes": outcomes}), f"^far.example: {answer}")
 
+    def test_an_ignored_rate_of_a_domain_is_named_with_its_rule(self):
+        self.begin(FAR)
+        for reply, is_named in ("421 4.7.28 An unusual rate of mail from your DKIM domain [shop.example 35]", True), ("451 no", False):
+            outcomes = {"recent": [2, 8, 0, 0], "total": [2, 8, 0, 0], "reply": reply, "reply_at": int(time.time())}
+            answer = self.answer({"name": "limit:far", "outcomes": outcomes})
+            self.assertEqual(bool(re.search("slows no mail now.* too_fast = 4xx 4.7.28 ", answer)), is_named, answer)
+
     def test_only_a_sender_with_mail_for_the_domain_is_blamed(self):
         self.begin(FAR + EACH)
         sender, far = {"name": "limit:each,sender:mallory", "queued": 50}, {"name": "limit:far", "queued": 5}

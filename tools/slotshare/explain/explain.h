@@ -126,6 +126,9 @@ void explain_write_near_miss(FILE *line, const struct findings *facts);
 /** Write a clause about facts->held_sender, if there is one. */
 void explain_write_sender_at_limit(FILE *line, const struct findings *facts);
 
+/** Add a clause if the last refusal is about the rate of a sender's domain, and slows no mail. */
+void explain_write_ignored_domain_rate(FILE *line, const struct findings *facts);
+
 /** Write why the decisive limit admits or refuses the mail, with times in words. */
 void explain_format_reason(const struct findings *facts, char *out, size_t size);
 
