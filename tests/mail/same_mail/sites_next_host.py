@@ -173,6 +173,19 @@ def next_host_is_dead(t):
 
 
 @site(*POSTFIX)
+def rate_of_a_backup(t):
+    """The first host is dead. Each message passes it, and counts only once in the backup's rate of connections."""
+    t.mx("mx1.one.example", ["one.example"])
+    t.address("mx1.one.example")
+    t.receiver("mx2.one.example", "one.example", preference=20)
+    t.limit(host="mx2.one.example", connects=(6, 3600))
+    t.start(bridge=True)
+    for message in to("one.example", 6):
+        t.until_arrived(t.send([message]), "the message has arrived")
+    t.finish()
+
+
+@site(*POSTFIX)
 def back_to_a_full_equal_host(t):
     """Mail that was sent on to an equal host, and is deferred there, returns to the one that had no slot."""
     t.receiver("mx1.one.example", "one.example", message_s=0.5)

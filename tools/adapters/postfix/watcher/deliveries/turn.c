@@ -77,12 +77,45 @@ static void prepare_turn(struct job *job) {
     }
 }
 
-/* Three kinds of job get their turn without a slot. One that stands behind the backlog is refused
- * in connect(). A resumed delivery needs no slot for the first hosts. And if a domain's lookups are
- * slow, the job waits in connect(), so that no slot is idle during them. */
+/* Can Postfix first try a host that has other limits than the job's first candidate? It also tries
+ * hosts that have just failed. */
+static bool may_begin_under_other_limits(const struct job *job) {
+    const struct route *chosen = &job->candidate[0].route;
+
+    for (unsigned i = 0; i < job->host_count; i++) {
+        const struct mx_host *host = &job->host[i];
+        if (host->preference != job->host[0].preference || strcmp(host->name, chosen->host) == 0) {
+            continue;
+        }
+
+        struct route route;
+        route_init_and_read_limits(&route, job->service, job_sender(job), job->domain, host->name,
+                                   job->recipients);
+        if (route.limits.key != chosen->limits.key) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* A slot counts in a rate of connections even if the job gives it up for that of another host. */
+static bool may_waste_rate(const struct job *job) {
+    for (unsigned i = 0; i < job->candidates; i++) {
+        const struct limits_view *limits = &job->candidate[i].route.limits;
+        if (limits_any_enforced_with_unit(limits, SLOTSHARE_UNIT_CONNECTIONS)) {
+            return may_begin_under_other_limits(job);
+        }
+    }
+    return false;
+}
+
+/* Four kinds of job get their turn without a slot. One that stands behind the backlog is refused
+ * in connect(). A resumed delivery needs no slot for the first hosts. The others wait in connect():
+ * if a domain's lookups are slow, so that no slot is idle during them, and if a slot could use up a
+ * rate in vain. */
 static bool skips_waiting_for_turn(const struct job *job) {
     return job->standing == STANDING_BEHIND || resume_is_active(job) ||
-           recent_facts_contain(RECENT_SLOW_LOOKUPS, job->domain);
+           recent_facts_contain(RECENT_SLOW_LOOKUPS, job->domain) || may_waste_rate(job);
 }
 
 /* Reserve capacity for the job's message at this candidate.
