@@ -18,7 +18,6 @@ BUSY = 2  # a busy host answers 421 to further connections
 CONNECT_TIMEOUT_S = {"postfix": 30, "exim": 135}  # Exim waits for as long as the kernel repeats its SYN
 STALLING = ("hangs", "is unreachable")
 FAILING = ("answers 421", "answers 421 when busy", "is dead", "is unreachable")  # "Errors of a working host" in Exim's reference
-PUTTING_OFF = ("greylists some", "greylists all", "has full mailboxes")
 
 
 @dataclasses.dataclass
@@ -183,10 +182,10 @@ def changed_mail(without, limited):
 def allowed_attempts(record, destination, target, alone):
     messages = record.messages_to(destination)
     allowed = 2 * alone + 10
-    if target.behaviour not in (*FAILING, "refuses the login"):
-        allowed += messages  # mail that leaves later shares no connection, and with Exim none does
     if record.is_exim and target.behaviour in FAILING:
         allowed += 3 * messages  # in the first two minutes of an outage: at its arrival, and in two queue runs
+    else:
+        allowed += messages  # mail that leaves one by one shares no connection, and lets Postfix suspend no destination
     return allowed
 
 
