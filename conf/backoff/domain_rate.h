@@ -9,11 +9,18 @@
  * or the gate, can have the mail of many, and so is never paced for it.
  */
 #include <stdbool.h>
+#include <string.h>
 
 #include "conf/backoff/classify_reply.h"
 
 /** The pace of a sender's domain is named after its receiver, this part, and that domain. */
 #define PACE_OF_DOMAIN ",sender_domain:"
+
+/** Return the end of a pace's name, from that domain on; NULL: it is the pace of a receiver. */
+static inline const char *pace_name_find_domain(const char *name) {
+    const char *part = strstr(name, PACE_OF_DOMAIN);
+    return part != NULL ? part + strlen(PACE_OF_DOMAIN) : NULL;
+}
 
 /** The line for [defaults] with which such a reply paces all mail that gets it. */
 #define DOMAIN_RATE_RULE "too_fast = 4xx 4.7.28 {dkim domain|spf domain|url domain}"

@@ -92,7 +92,7 @@ static uint64_t hash_text(const char *text) {
 
 /* A counter has one pace for its receiver, and one for each domain of senders. */
 static uint64_t hash_counter(const struct pace_names *names) {
-    const char *domain = strstr(names->name, PACE_OF_DOMAIN);
+    const char *domain = pace_name_find_domain(names->name);
     return hash_text(names->counter) + (domain != NULL ? hash_text(domain) : 0);
 }
 

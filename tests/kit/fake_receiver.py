@@ -37,6 +37,7 @@ class Session:
     domain: str = ""
     messages: int = 0
     offers: tuple = ()  # the time of each MAIL FROM
+    recipients: tuple = ()  # the time of each RCPT TO
     failed_logins: int = 0
     has_quit_early: bool = False  # as Exim: it has sent QUIT with its text and closed its side, but awaits the reply
 
@@ -305,6 +306,7 @@ class Dialogue:
         if self.sender is None and self.receiver.strict:
             return "503 5.5.1 MAIL first"
         recipient = re.search("<(.*?)>", argument)[1]
+        self.session.recipients += (time.monotonic(),)
         self.session.domain = recipient.rpartition("@")[2].lower()
         self.receiver.ledger.take_census()
         if self.receiver.hangs:

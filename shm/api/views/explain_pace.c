@@ -111,7 +111,7 @@ int explain_get_pace_details(const struct segment *segment, struct pace_row *row
     out->cause = SLOTSHARE_CAUSE_REPLY;
     out->unit = SLOTSHARE_UNIT_CONNECTIONS;
     out->flags = SLOTSHARE_DETAIL_PACE | SLOTSHARE_DETAIL_PER_NODE;
-    if (strstr(found.stat.name, PACE_OF_DOMAIN) != NULL) {
+    if (pace_name_find_domain(found.stat.name) != NULL) {
         out->flags |= SLOTSHARE_DETAIL_BY_SENDER;
     }
     out->limit = (int)found.stat.per_minute;

@@ -6,6 +6,8 @@
  * the commands come to the same verdict. What the caller may not read counts as healthy.
  * Thread-safe.
  */
+#include <sys/types.h>
+
 #include "shm/monitor/health/list.h"
 
 #define PROBLEM_NOT_ON "off" /**< `about` of a mail server for which slotshare is not turned on */
@@ -22,6 +24,11 @@ void host_check_files(const struct snapshot *snapshot, bool is_confined, struct 
 
 /** Add the problems of slotshare-gate. Call this after connections without a slot were added. */
 void problems_detect_in_gate(const struct gate_report *gate, struct problem_list *out);
+
+/** Return whether a process has this name, and an argument that matches. Both are patterns of
+ * fnmatch(3). Whatever its name, a process never matches if its first argument is one of Exim's
+ * options -b... that start no daemon. */
+bool host_process_matches(pid_t pid, const char *name, const char *argument);
 
 /** Return whether it is certain that no process has this name, and an argument that matches.
  * @param name, argument  patterns of fnmatch(3) */

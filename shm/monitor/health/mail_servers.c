@@ -55,10 +55,7 @@ static int count_lines(const char *path, const char *pattern) {
     return count;
 }
 
-/* Return whether a process has this name, and an argument that matches. Both are patterns of
- * fnmatch(3). Whatever its name, a process never matches if its first argument is one of Exim's
- * options -b... that start no daemon. */
-static bool process_matches(pid_t pid, const char *name, const char *argument) {
+bool host_process_matches(pid_t pid, const char *name, const char *argument) {
     char cmdline[512] = "";
     char comm[32];
 
@@ -105,7 +102,7 @@ bool host_lacks_process(const char *name, const char *argument) {
         }
 
         const pid_t pid = (pid_t)strtol(entry->d_name, NULL, 10);
-        runs = pid > 0 && process_matches(pid, name, argument);
+        runs = pid > 0 && host_process_matches(pid, name, argument);
     }
     (void)closedir(processes);
     return !runs;

@@ -200,6 +200,9 @@ class EximTest(Case):
             self.ask("msg:delivery", HOST)
             self.assertEqual([self.is_failure_excused(text) for _ in range(4)], [True, True, True, False], text)
 
+    def test_a_limit_of_connections_is_no_failed_login(self):
+        self.assertTrue(self.is_failure_excused(f"0:SMTP error from remote mail server after AUTH PLAIN ****: {CROWDED}"))
+
     def test_a_stopping_service_lets_a_new_client_write(self):
         with socket.socket(socket.AF_UNIX) as client:
             client.connect(self.path("run/socket"))

@@ -34,6 +34,7 @@ class MailServer:
     logs = (OUTPUT,)
     compares_attempts = False  # whether a site also fails if a receiver is asked much more often
     deliverers = ()  # the names of the processes that deliver mail
+    spool = ""  # the directory of its queue
     queue_id = ""  # a pattern for the id in the reply to a submission
 
     def __init__(self, host, options):
@@ -98,6 +99,15 @@ class MailServer:
             self.host.start("unshare", "--uts", "sh", "-c", JOB, identity, sender, *recipients, log=OUTPUT)
             time.sleep(0.05)
         return [None] * len(messages)
+
+    def identities_in_queue(self):
+        """Look twice, because a message can be missed while it moves between two directories."""
+        found = set()
+        for _ in range(2):
+            for folder, _, names in os.walk(self.host.path(self.spool)):
+                for path in filter(os.path.isfile, (f"{folder}/{name}" for name in names)):
+                    found.update(re.findall(r"<([\w-]+)@same-mail\.example>", self.host.read(path.removeprefix(self.host.root))))
+        return found
 
     def files(self, *folders):
         return [name for folder in folders for _, _, names in os.walk(self.host.path(folder)) for name in names]

@@ -35,6 +35,7 @@ class EximHeavy(MailServer):
     own = ("etc/exim4", "var/spool/exim4", "var/log/exim4", "var/lib/exim4")
     logs = ("/var/log/exim4/mainlog", "/var/log/exim4/paniclog", OUTPUT)
     deliverers = ("exim4", "sendmail")
+    spool = "/var/spool/exim4/input"
     queue_id = r"id=(\S+)"
 
     @classmethod

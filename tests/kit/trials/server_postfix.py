@@ -45,6 +45,7 @@ class Postfix(MailServer):
     logs = ("/var/log/postfix.log", OUTPUT)
     compares_attempts = True
     deliverers = ("smtp",)
+    spool = "/var/spool/postfix"
     queue_id = r"queued as (\w+)"
 
     @staticmethod

@@ -60,7 +60,8 @@ class Record:
     ended: float = math.inf
     sent: dict = dataclasses.field(default_factory=dict)  # (message, recipient): when it was submitted
     arrived: dict = dataclasses.field(default_factory=dict)  # a key of fates.keys(): when it has first arrived
-    stopped: tuple = (0, 0)  # from when until when the mail server was stopped
+    queued: set = dataclasses.field(default_factory=set)  # the messages that are in the queue at the end
+    stopped: tuple = ()  # from when until when the operator has stopped or restarted something
     left_while_stopped: int = 0
     processes: int = 0  # the most that have delivered mail at once
     slow_runs: list = dataclasses.field(default_factory=list)  # times at which Exim's latest queue run had not ended for long
@@ -96,9 +97,11 @@ def connections_at(record, targets, at):
                sum(session.began <= at < session.ended for session in target.sessions) for target in targets)
 
 
-def messages_within(targets, start, end):
-    """Windows count attempts, and Exim counts a message before it knows whether the receiver will hear of it."""
-    return sum(start <= at <= end for target in targets for session in target.sessions for at in session.offers or [session.began])
+def counted_in(record, destination, session):
+    """Return when the session has used the destination's rate of messages or recipients, once for each."""
+    times, cost = (session.recipients, destination.width) if destination.limit.recipients else (session.offers, 1)
+    # Exim counts a message at the greeting, and if it has waited, even before.
+    return times or [session.began] * cost * record.is_exim
 
 
 def is_full(record, destination, targets, at):
@@ -108,8 +111,9 @@ def is_full(record, destination, targets, at):
     if limit.connects:
         return sum(at - limit.connects[1] <= began <= at for target in targets for began in target.attempts) >= limit.connects[0]
     allowed, window = limit.messages or limit.recipients
-    cost = destination.width if limit.recipients else 1
-    return (messages_within(targets, at - window, at) + 1) * cost > allowed
+    used = sum(at - window <= counted <= at for target in targets for session in target.sessions
+               for counted in counted_in(record, destination, session))
+    return used + (destination.width if limit.recipients else 1) > allowed
 
 
 def is_stalled(record, destination, at):
@@ -117,8 +121,10 @@ def is_stalled(record, destination, at):
 
 
 def has_room(record, destination, at):
-    if record.stopped[0] <= at <= record.stopped[1]:
+    if record.stopped and record.stopped[0] <= at <= record.stopped[1]:
         return False
+    if destination is None and not record.stopped:
+        return True  # nothing has left the bystander's mail in the queue
     # Mail in Exim's queue waits for a queue run, which any stalling address can keep.
     if any(abs(at - seen) < 2 for seen in record.slow_runs) and any(is_stalled(record, one, at) for one in record.destinations):
         return False
@@ -171,6 +177,16 @@ def late_mail(without, limited):
                    + ("never arrived" if arrived == math.inf else f"arrived at {arrived:.0f} s"))
 
 
+def lost_mail(record):
+    def may_be_unsubmitted(at):  # stopping Exim also ends each sendmail of a job
+        return record.is_exim and record.stopped and record.stopped[0] - 10 <= at <= record.stopped[0]
+
+    done = {key[:2] for key in record.arrived}
+    lost = [mail for mail, at in record.sent.items() if mail not in done and mail[0] not in record.queued and not may_be_unsubmitted(at)]
+    if lost:
+        yield f"{len(lost)} x neither arrived nor queued, such as {lost[0][0]} to {lost[0][1]}"
+
+
 def changed_mail(without, limited):
     """without, limited: the fates. Mail that has arrived only with slotshare must have arrived once, and no bounce may be new."""
     def expected(key, copies):
@@ -202,7 +218,7 @@ def further_attempts(without, limited):
 
 def allowed_processes(record, alone):
     if not record.is_exim:
-        return alone + 10 + 50  # half of the smtp processes may wait
+        return max(alone, 50) + 25  # half of the 100 smtp processes may wait, beside those that deliver
     waiters = 0
     for destination in record.destinations:
         limit = destination.limit
@@ -225,6 +241,7 @@ def findings(without, limited):
     """Yield a sentence for each way in which two outcomes of a drawn site differ by more than they may."""
     yield from changed_mail(without.fates, limited.fates)
     before, after = without.record, limited.record
+    yield from lost_mail(after)
     yield from late_mail(before, after)
     yield from further_attempts(before, after)
     yield from excess_connections(after)

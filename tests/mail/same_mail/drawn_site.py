@@ -107,7 +107,6 @@ def send(t, intake, messages, record):
 
 def stop_for_a_while(t, record):
     """While the mail server is stopped, a local program sends a message. That must not release the queue."""
-    began = time.monotonic()
     with t.killing():
         t.each("stop")
     time.sleep(3)
@@ -118,7 +117,6 @@ def stop_for_a_while(t, record):
     record.sent.update({(sent.identity, sent.recipients[0]): quiet_since for sent in local})
     t.each("start")
     t.until_ready()
-    record.stopped = (began, time.monotonic())
 
 
 def restart_slotshare(t):
@@ -132,6 +130,22 @@ def restart_mail_server(t):
     with t.killing():
         t.each("restart")
     t.until_ready()
+
+
+def operate(t, action, record):
+    began = time.monotonic()
+    if action == "restarts the mail server":
+        restart_mail_server(t)
+    elif action == "stops the mail server":
+        stop_for_a_while(t, record)
+    elif action == "restarts slotshare":
+        restart_slotshare(t)
+        if not record.is_exim and any(destination.has("hangs") for destination in record.destinations):
+            # The new watcher does not know the sessions that hang, so status calls the mail behind them stuck.
+            t.next_status, t.options.patience = math.inf, max(t.options.patience, 120)
+    else:
+        return
+    record.stopped = (began, time.monotonic())
 
 
 def watch_processes(t, record):
@@ -161,15 +175,14 @@ def site(rows, seed, t):
 
     began = time.monotonic()
     domains = [*(destination.domain for destination in destinations), "free.example"]
-    operate = {"does nothing": lambda: None, "restarts the mail server": lambda: restart_mail_server(t),
-               "stops the mail server": lambda: stop_for_a_while(t, record), "restarts slotshare": lambda: restart_slotshare(t)}
-    schedule = [(rng.uniform(0, 70), operate[rows[0]["operator"]]),
+    schedule = [(rng.uniform(0, 70), lambda: operate(t, rows[0]["operator"], record)),
                 *((at, lambda at=at: send(t, intake, [(SENDER, f"known-at{at}@{domain}") for domain in domains], record))
                   for at in SINGLES_AT), (DURATION_S, lambda: None)]
     for at, step in sorted(schedule, key=lambda entry: entry[0]):
         t.until("the time has come", lambda at=at: time.monotonic() >= began + at, progress=time.monotonic)
         step()
 
+    record.queued = t.servers[0].identities_in_queue()
     record.close(t.ledger, syns)
     t.record = record
 

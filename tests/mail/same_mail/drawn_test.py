@@ -38,11 +38,12 @@ def session(began, ended, **fields):
     return Session("mx", "a", began, ended, **fields)
 
 
-def outcome(arrived=1.0, sessions=(), attempts=None, behaviour="accepts", limit=None, copies=1, server="postfix", **fields):
+def outcome(arrived=1.0, sessions=(), attempts=None, behaviour="accepts", limit=None, copies=1, server="postfix",
+            queued=("m0",), **fields):
     """One message was sent at the time 0."""
     target = Target("mx", "192.0.2.1", behaviour, None, attempts or [one.began for one in sessions], list(sessions))
     record = Record(server, [Destination("d0.example", [target], limit or Limit(connections=1))], 0, 300, {MAIL[:2]: 0},
-                    {MAIL: arrived} if arrived < math.inf else {}, **fields)
+                    {MAIL: arrived} if arrived < math.inf else {}, queued, **fields)
     return types.SimpleNamespace(record=record, fates={MAIL: [COPY] * copies} if arrived < math.inf else {})
 
 
@@ -59,9 +60,13 @@ class Judge(unittest.TestCase):
     def test_a_full_limit_excuses_only_while_it_is_full(self):
         self.assertEqual(self.found(arrived=math.inf, sessions=[session(0, 200)]), "")
         self.assertIn("late", self.found(arrived=math.inf, sessions=[session(0, 150)]))
+        used = [session(1, 2, offers=(1,), recipients=(1,))]
         for limit in Limit(messages=(1, 60)), Limit(recipients=(1, 60)), Limit(connects=(1, 60)):
-            self.assertEqual(self.found(arrived=170, sessions=[session(1, 2)], limit=limit), "")
-            self.assertIn("late", self.found(arrived=190, sessions=[session(1, 2)], limit=limit))
+            self.assertEqual(self.found(arrived=170, sessions=used, limit=limit), "")
+            self.assertIn("late", self.found(arrived=190, sessions=used, limit=limit))
+
+    def test_lost_mail(self):
+        self.assertIn("neither arrived nor queued", self.found(arrived=math.inf, sessions=[session(0, 300)], queued=()))
 
     def test_a_stopped_server(self):
         self.assertEqual(self.found(arrived=200, stopped=(90, 110)), "")

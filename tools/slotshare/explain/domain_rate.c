@@ -14,7 +14,7 @@ static bool has_pace_for_reply(const struct findings *facts, const char *reply) 
     size_t index;
     const json_t *pace;
     json_array_foreach(json_object_get(facts->changes, "paces"), index, pace) {
-        const char *part = strstr(field_text(pace, "name"), PACE_OF_DOMAIN);
+        const char *part = pace_name_find_domain(field_text(pace, "name"));
         if (part == NULL) {
             /* A rule of the operator can have begun this one. It keeps the start of its reply. */
             if (strstr(field_text(pace, "reply"), "4.7.28") != NULL) {
@@ -24,7 +24,6 @@ static bool has_pace_for_reply(const struct findings *facts, const char *reply) 
         }
 
         char domain[SLOTSHARE_DOMAIN_MAX + 1];
-        part += strlen(PACE_OF_DOMAIN);
         (void)snprintf(domain, sizeof domain, "%.*s", (int)strcspn(part, ","), part);
         if (reply_names_domain(reply, domain)) {
             return true;

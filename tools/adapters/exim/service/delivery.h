@@ -265,7 +265,7 @@ void exim_answer_further_message(struct service *service, struct client *client,
                                  const struct facts *facts, struct transport *transport);
 void exim_handle_tcp_close_event(struct service *service, struct process *process);
 
-/** Find a transport with mail to this domain that waits for a slot.
+/** Find a transport with mail to this domain that waits for a slot, and that no host has greeted.
  * @return the host that it waits for; NULL: there is none */
 const char *transport_find_awaited_host(const struct service *service, const char *domain);
 

@@ -65,11 +65,13 @@ static bool is_failed_login(const char *text) {
            strstr(text, "authentication required but ") != NULL;
 }
 
-/* Add this error to the outage of its address. @return whether that is still short */
-static bool note_error_in_outage(struct address_notes *notes, const char *text) {
+/* Add this error to the outage of its address.
+ * @param names_limit  its reply is about a limit, at whichever step it has come
+ * @return whether that outage is still short */
+static bool note_error_in_outage(struct address_notes *notes, const char *text, bool names_limit) {
     /* Exim reports a time-out only as text, which must match strerror() of this process. */
     bool counts_from_delivery = strstr(text, strerror(ETIMEDOUT)) != NULL;
-    if (is_failed_login(text)) {
+    if (!names_limit && is_failed_login(text)) {
         counts_from_delivery = true;
         notes->failed_logins++;
     }
@@ -91,7 +93,11 @@ bool host_errors_note_failure(struct service *service, const struct facts *facts
         notes->failing_since = MAX(transport->connected_at, notes->delivered_at);
     }
 
-    const bool is_short_outage = note_error_in_outage(notes, empty_if_null(facts->data));
+    const bool reply_names_limit =
+        refused_hosts_find_awaited(&service->reported, request->message,
+                                   empty_if_null(request->to.host)) != NULL;
+    const bool is_short_outage =
+        note_error_in_outage(notes, empty_if_null(facts->data), reply_names_limit);
     if (!is_short_outage || request->queued_ms >= OLD_MS || parent == NULL) {
         return false;
     }
@@ -99,9 +105,6 @@ bool host_errors_note_failure(struct service *service, const struct facts *facts
     /* During the second of the short retry rule, a queue runner passes over much mail, or sends it
      * to a backup. That is wanted only after errors in a row that no throttle or pace slows down.
      * Otherwise, hide the retry record from other mail. */
-    const bool reply_names_limit =
-        refused_hosts_find_awaited(&service->reported, request->message,
-                                   empty_if_null(request->to.host)) != NULL;
     if (is_first_error || reply_names_limit) {
         transport->step = TRANSPORT_HIDING_ERROR;
     }

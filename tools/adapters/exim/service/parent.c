@@ -176,8 +176,8 @@ static bool needs_probe(struct service *service, const struct request *request) 
 }
 
 /* Would a reservation use up a rate for a connection that may never be opened? The first stage of
- * a queue run with -qq routes all mail, and nothing tells it from the second. So such a batch is a
- * probe, too, unless it would be refused at once. */
+ * a queue run with -qq routes all mail, and nothing tells it from the second. So such a batch goes
+ * ahead without a reservation, unless it would be refused at once. */
 static bool must_not_reserve(struct service *service, const struct client *client) {
     struct slotshare_explanation why;
     struct limits_view limits;
@@ -250,7 +250,6 @@ static void reserve(struct service *service, struct client *client) {
     } else if (large_message_must_yield(service, request)) {
         on_slot_reservation_failed(service, client, SLOTSHARE_FULL);
     } else if (must_not_reserve(service, client)) {
-        begin_probe(part, host);
         client_append(client, "ok\n");
     } else {
         acquire_slot_until_process_exit(service, client, &hooks);
@@ -300,7 +299,8 @@ static void refuse_fallback_host(struct service *service, struct client *client,
 
 /* While its first host fails, a batch would wait for the next one in its transport. Nothing bounds
  * the waiters there, because a refusal would blame that host. So apply their bound here. That needs
- * a transport that waits, so some mail always goes on, and finds out when the first host is back.
+ * a transport that waits although no host has greeted it. So this holds no mail for a host that
+ * works, and some mail always goes on, and finds out when the first host is back.
  * @return true: the batch is refused */
 static bool refuse_for_next_host(struct service *service, struct client *client,
                                  const struct facts *facts, struct part *part) {

@@ -13,15 +13,7 @@
 #include "tools/adapters/exim/service/delivery.h"
 
 bool process_may_only_route(pid_t pid) {
-    char words[1024] = ""; /* each ends with a zero byte, and the unused last one ends the list */
-    (void)read_proc_pid_file(pid, "cmdline", words, sizeof words - 1);
-
-    for (const char *word = words; *word != '\0'; word += strlen(word) + 1) {
-        if (strncmp(word, "-qq", strlen("-qq")) == 0 || strcmp(word, "-odqs") == 0) {
-            return true;
-        }
-    }
-    return false;
+    return host_process_matches(pid, "*", "-qq*") || host_process_matches(pid, "*", "-odqs");
 }
 
 bool process_of_daemon_exists(void) {
@@ -32,8 +24,8 @@ bool process_of_daemon_exists(void) {
     if (service_clock() >= known_until) {
         known_until = service_clock() + KEPT_MS;
         /* A daemon listens, or starts queue runs at an interval, as with -q1m. */
-        exists = !host_lacks_process("exim*", "-bd*") ||
-                 !host_lacks_process("exim*", "-q*[0-9][smhdw]");
+        exists =
+            !host_lacks_process("exim*", "-bd*") || !host_lacks_process("exim*", "-q*[0-9][smhdw]");
     }
     return exists;
 }

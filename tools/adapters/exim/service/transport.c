@@ -89,8 +89,13 @@ static const struct request_hooks callout_hooks = {.refused = answer_no_slot};
 const char *transport_find_awaited_host(const struct service *service, const char *domain) {
     for (const struct client *client = service->clients; client != NULL; client = client->next) {
         const struct request *request = &client->request;
-        if (client->waits && request->hooks == &delivery_hooks && request->id == NULL &&
-            strcmp(empty_if_null(request->to.domain), empty_if_null(domain)) == 0) {
+        if (!client->waits || request->hooks != &delivery_hooks ||
+            strcmp(empty_if_null(request->to.domain), empty_if_null(domain)) != 0) {
+            continue;
+        }
+
+        const struct exim_process *process = exim_find_process(service, client->pid);
+        if (process != NULL && process->transport.greeted_by == 0) {
             return request->to.host;
         }
     }

@@ -35,6 +35,7 @@
  * answer of a job that has sent DUE can be preceded by a packet with VERDICT_BY_SENDER.
  * If a job continues a delivery whose mail a receiver has deferred, that 4xx reply is the reason of
  * each VERDICT_NOT_THIS for an address that it passes over. No other reason begins with a digit.
+ * It is no verdict of its own, because an earlier shim takes an unknown one for a refusal.
  *
  * After an upgrade, smtp processes with the earlier shim talk to the new watcher for some minutes,
  * so a later watcher must still understand this version.

@@ -501,7 +501,7 @@ void delivery_before_write(int fd, const char *data, size_t size) {
     }
 }
 
-ssize_t delivery_write_refusal_to_qmgr(int fd, const char *data, size_t size) {
+ssize_t delivery_write_blameless_report(int fd, const char *data, size_t size) {
     const bool is_blameless =
         delivery_was_refused_by_limit() ? delivery.is_by_sender : delivery.continues_session;
     if (!is_blameless) {

@@ -231,7 +231,7 @@ EXPORT ssize_t write(int fd, const void *data, size_t size) {
 
     ssize_t result = -1;
     if (ask_to_write(fd, LAYER_SOCKET, data, size)) {
-        result = delivery_write_refusal_to_qmgr(fd, data, size);
+        result = delivery_write_blameless_report(fd, data, size);
     }
     if (result == 0) { /* the data is no report of a refusal, and is not written yet */
         result = NEXT(write)(fd, data, size);

@@ -83,7 +83,7 @@ void delivery_after_read(int fd, const char *data, size_t size);
 
 /** If this is the report of a deferral that must not count against its destination, write it.
  * @return as write(); 0: it is something else */
-ssize_t delivery_write_refusal_to_qmgr(int fd, const char *data, size_t size);
+ssize_t delivery_write_blameless_report(int fd, const char *data, size_t size);
 
 /** Acquire a slot for connect().
  * @return VERDICT_GO, VERDICT_GO_RATED, VERDICT_UNCOUNTED or VERDICT_DEFER */

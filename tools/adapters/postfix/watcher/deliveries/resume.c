@@ -11,6 +11,7 @@
 #include <string.h>
 
 #include "shm/util/cache.h"
+#include "shm/util/text.h"
 #include "tools/adapters/lib/service/events.h"
 #include "tools/adapters/postfix/watcher/base/settings.h"
 #include "tools/adapters/postfix/watcher/deliveries/job.h"
@@ -56,16 +57,6 @@ bool resume_is_active(const struct job *job) {
     return job->visits.inherited > 0;
 }
 
-/* The reply becomes part of a deferral's reason, which Postfix logs and stores. */
-static void keep_reply(struct visits *visits, const char *reply) {
-    (void)snprintf(visits->reply, sizeof visits->reply, "%.*s", VISIT_REPLY_BYTES - 1, reply);
-    for (char *byte = visits->reply; *byte != '\0'; byte++) {
-        if (*byte < ' ' || *byte > '~') {
-            *byte = ' ';
-        }
-    }
-}
-
 void resume_note_visit(struct job *job, const struct connection *connection) {
     /* No batch of the message may pass over a host that takes mail. And if a connection from the
      * cache fails before its transaction, it may only have been too old. */
@@ -87,7 +78,9 @@ void resume_note_visit(struct job *job, const struct connection *connection) {
     /* After a 421, the receiver hangs up, so that session is not complete. */
     if (job->result.progress == PROGRESS_MAIL_DEFERRED &&
         strncmp(job->result.reply, "421", 3) != 0) {
-        keep_reply(visits, job->result.reply);
+        (void)snprintf(visits->reply, sizeof visits->reply, "%.*s", VISIT_REPLY_BYTES - 1,
+                       job->result.reply);
+        (void)text_make_printable(visits->reply);
     }
 }
 
