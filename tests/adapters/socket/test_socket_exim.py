@@ -200,6 +200,13 @@ class EximTest(Case):
             self.ask("msg:delivery", HOST)
             self.assertEqual([self.is_failure_excused(text) for _ in range(4)], [True, True, True, False], text)
 
+    def test_an_unreachable_address_does_not_excuse_a_failed_login_at_the_next(self):
+        self.ask("routed", HOST)
+        for address, text in ("2001:db8::25", "101:Network is unreachable"), ("192.0.2.1", "-42:authentication required but it failed"):
+            for event in "host", "tcp:connect", "tcp:close", "msg:host:defer":
+                self.ask(event, HOST, f"address={address} data={text}")
+        self.assertEqual(self.pattern(), "")
+
     def test_a_limit_of_connections_is_no_failed_login(self):
         self.assertTrue(self.is_failure_excused(f"0:SMTP error from remote mail server after AUTH PLAIN ****: {CROWDED}"))
 

@@ -41,10 +41,10 @@ class StartsTest(Case):
         self.start(self.path("exim4"), "-c", "kill -STOP $$", "-bd")  # stands for the daemon
         eventually("the daemon runs", lambda: self.call("pgrep", "-f", f"^{self.path('exim4')} ")[0] == 0)
         self.ids = (f"1xkNl7-{number:06}-2z" for number in itertools.count())
-        self.host = "three.example"
+        self.host, self.domain = "three.example", "d.example"
 
     def line(self, message, event, more="starts"):
-        return (f"exim message={message} queued=3600 recipients=1 domain=d.example host={self.host} address=192.0.2.1 "
+        return (f"exim message={message} queued=3600 recipients=1 domain={self.domain} host={self.host} address=192.0.2.1 "
                 f"wait=0 runner event={event} {more}")
 
     def watches(self, pid):
@@ -172,13 +172,17 @@ class StartsTest(Case):
             self.assertEqual(self.deliver(), [])
         self.assertEqual(self.deliver(), [message])
 
-    def test_only_mail_for_an_open_limit_of_the_delivery_is_started(self):
+    def test_only_mail_for_an_open_limit_or_the_domain_of_the_delivery_is_started(self):
         queued = self.queue(1)
         with self.closed():
             self.assertEqual(self.deliver(), [])
-        self.host = "wide.example"
+        self.host, self.domain = "wide.example", "other.example"
         self.assertEqual(self.deliver(), [])
         self.host = "three.example"
+        self.assertEqual(self.deliver(), queued)
+
+        queued = self.queue(1)
+        self.host = "backup.example"
         self.assertEqual(self.deliver(), queued)
 
     def test_a_pace_ends_the_starts(self):

@@ -85,7 +85,8 @@ enum name_kind {
     POSTPONED_HOST, /**< the parent got no slot for it, and has left the batch in the queue */
     REFUSED_HOST,   /**< a transport was refused it */
     REFUSED_DOMAIN, /**< a transport with mail to it was refused a host, or may skip one */
-    EXCUSED_HOST    /**< it has failed, but only for a short time (host_errors.c) */
+    EXCUSED_HOST,   /**< it has failed, but only for a short time (host_errors.c) */
+    LOGIN_HOST      /**< a login has failed there, so none of its addresses is excused */
 };
 
 /** What is known of a process of Exim. Only the member for its role is used. */

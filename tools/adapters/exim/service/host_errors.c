@@ -66,12 +66,11 @@ static bool is_failed_login(const char *text) {
 }
 
 /* Add this error to the outage of its address.
- * @param names_limit  its reply is about a limit, at whichever step it has come
  * @return whether that outage is still short */
-static bool note_error_in_outage(struct address_notes *notes, const char *text, bool names_limit) {
+static bool note_error_in_outage(struct address_notes *notes, const char *text, bool is_login) {
     /* Exim reports a time-out only as text, which must match strerror() of this process. */
     bool counts_from_delivery = strstr(text, strerror(ETIMEDOUT)) != NULL;
-    if (!names_limit && is_failed_login(text)) {
+    if (is_login) {
         counts_from_delivery = true;
         notes->failed_logins++;
     }
@@ -96,8 +95,12 @@ bool host_errors_note_failure(struct service *service, const struct facts *facts
     const bool reply_names_limit =
         refused_hosts_find_awaited(&service->reported, request->message,
                                    empty_if_null(request->to.host)) != NULL;
-    const bool is_short_outage =
-        note_error_in_outage(notes, empty_if_null(facts->data), reply_names_limit);
+    const char *text = empty_if_null(facts->data);
+    const bool is_login = !reply_names_limit && is_failed_login(text);
+    const bool is_short_outage = note_error_in_outage(notes, text, is_login);
+    if (is_login && !is_short_outage) {
+        parent_record_name(parent, LOGIN_HOST, request->to.host);
+    }
     if (!is_short_outage || request->queued_ms >= OLD_MS || parent == NULL) {
         return false;
     }

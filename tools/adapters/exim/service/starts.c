@@ -207,13 +207,15 @@ bool starts_note_attempt(struct service *service, const struct client *client,
 
 /* The choice of what one delivery starts. */
 struct search {
-    struct limits_view limits;                          /* of that delivery */
-    uint64_t host;                                      /* the hash of its host */
+    struct limits_view limits; /* of that delivery */
+    uint64_t host;             /* the hash of its host */
+    const char *domain;
     const struct backlog_class *full[FULL_CLASSES_MAX]; /* classes that have no room */
     int full_count;
 };
 
-/* Does the candidate wait for a limit of the delivery, and is there no other reason to skip it? */
+/* Does the candidate wait for a limit of the delivery, and is there no other reason to skip it? A
+ * delivery to a backup host can have passed the limits of any host of its domain. */
 static bool is_wanted(const struct search *search, const struct candidate *candidate) {
     if (candidate->crowded_host != 0 && candidate->crowded_host != search->host) {
         return false;
@@ -223,8 +225,13 @@ static bool is_wanted(const struct search *search, const struct candidate *candi
             return false;
         }
     }
-    return candidate->class->cached.key == candidate->class_key &&
-           limits_find(&search->limits, candidate->class->holding_id) != NULL;
+
+    const struct backlog_class *class = candidate->class;
+    if (class->cached.key != candidate->class_key) {
+        return false;
+    }
+    return limits_find(&search->limits, class->holding_id) != NULL ||
+           strcmp(class->domain, search->domain) == 0;
 }
 
 /* Find mail that waits for a limit of the delivery. The last deferral goes first, because mail that
@@ -319,16 +326,14 @@ static bool may_start_others(const struct client *client, const struct facts *fa
 
 void starts_append_ids(struct service *service, struct client *client, const struct facts *facts) {
     struct slotshare_explanation why;
-    struct search search = {.host = exim_hash(client->request.to.host, 0)};
+    struct search search = {.host = exim_hash(client->request.to.host, 0),
+                            .domain = empty_if_null(client->request.to.domain)};
     if (!facts->can_start || service_clock() >= candidates_until ||
         !may_start_others(client, facts)) {
         return;
     }
     if (read_limits_of_request(service, &client->request, &why, &search.limits) != SLOTSHARE_OK) {
         return;
-    }
-    if (search.limits.count == 0) {
-        return; /* it frees no slot, so spare it the search */
     }
 
     forget_ended_starts(service);
