@@ -116,8 +116,8 @@ def is_full(record, destination, targets, at):
     return used + (destination.width if limit.recipients else 1) > allowed
 
 
-def is_stalled(record, destination, at):
-    return connections_at(record, [target for target in destination.targets if target.behaviour in STALLING], at) > 0
+def is_connected_to(behaviours, record, destinations, at):
+    return connections_at(record, [target for one in destinations for target in one.targets if target.behaviour in behaviours], at) > 0
 
 
 def has_room(record, destination, at):
@@ -125,13 +125,13 @@ def has_room(record, destination, at):
         return False
     if destination is None and not record.stopped:
         return True  # nothing has left the bystander's mail in the queue
-    # Mail in Exim's queue waits for a queue run, which any stalling address can keep.
-    if any(abs(at - seen) < 2 for seen in record.slow_runs) and any(is_stalled(record, one, at) for one in record.destinations):
+    # Mail in Exim's queue waits for a queue run, which any stalling or slow address can keep.
+    if any(abs(at - seen) < 2 for seen in record.slow_runs) and is_connected_to((*STALLING, "is slow"), record, record.destinations, at):
         return False
     if destination is None:
         return True
     # Chance decides which mail meets a stalling address, or waits behind that mail, also without slotshare.
-    if not destination.is_ordered and is_stalled(record, destination, at):
+    if not destination.is_ordered and is_connected_to(STALLING, record, [destination], at):
         return False
     # slotshare learns a lower limit from a busy host.
     if destination.has("answers 421 when busy") and connections_at(record, destination.targets, at):

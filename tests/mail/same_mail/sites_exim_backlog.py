@@ -92,7 +92,8 @@ def backlog_in_a_named_queue(t):
 def backlog_without_a_daemon(t):
     """The operator has stopped Exim, and sends one message by hand. The others stay."""
     _, limit, mail = hold_backlog(t, 6)
-    t.each("stop")
+    with t.killing():
+        t.each("stop")
     t.open(limit)
     starts_nothing(t, mail[:1], "-q", mail[0].queue_id, mail[0].queue_id)
     t.require(t.missing(mail) == 5, f"{t.missing(mail)} of 5 other messages have stayed")
