@@ -132,6 +132,8 @@ SLOTSHARE_STEP int slotshare_smtp_mail(slotshare_smtp *smtp, const struct slotsh
 SLOTSHARE_STEP int slotshare_smtp_data(slotshare_smtp *smtp, unsigned accepted);
 
 /** Ask about once a second while you keep a connection open for later mail. Never waits.
+ * If a caller that does not wait is refused between two calls, this process keeps no idle
+ * connection under a full limit for the next hour.
  * @return 0: keep it; SLOTSHARE_EXCESS: close it, for example because others wait for its slot */
 SLOTSHARE_STEP int slotshare_smtp_idle(slotshare_smtp *smtp);
 

@@ -22,6 +22,7 @@
  * receiver's side.
  */
 #include "conf/backoff/classify_reply.h"
+#include "include/private/idle.h"
 #include "shm/api/smtp/attachment.h"
 #include "shm/api/smtp/envelope.h"
 
@@ -38,6 +39,7 @@ struct smtp_session {
     slotshare_slot slot;
     uint64_t deadline;  /**< of the step that waits; 0: none does */
     uint64_t turn_ends; /**< from then on it yields its slot to waiters; 0: it had no message yet */
+    struct idle_watch idle;
 
     bool owes_outcome;            /**< an attempt is under way */
     unsigned accepted;            /**< recipients of the present message */
@@ -59,6 +61,7 @@ struct slotshare_smtp {
     struct envelope mail;  /**< the present message */
     unsigned prepaid; /**< recipients with which `first` was counted; 0: none, or it is spent */
     uint64_t prepaid_at;
+    uint64_t yields_until; /**< after its turn, it asks for no slot until then while others wait */
 
     struct slotshare_hold hold;
     char reason[ATTACHMENT_REASON_BYTES]; /**< room for hold.reason */

@@ -22,6 +22,8 @@
  * longer, or messages that were counted at different times would leave together. */
 enum { PREPAID_MS = 1000 };
 
+enum { YIELD_CHECK_MS = 20 }; /* how often a client that has had its turn looks for waiters */
+
 /* Arguments of acquire_slot(). */
 enum { NO_MESSAGE_TO_PREPAY = 0, NO_WAIT = 0 };
 
@@ -101,6 +103,14 @@ static bool has_waiters(const slotshare_smtp *smtp) {
     return false;
 }
 
+/* Return whether the client has just had its turn, and others have yet to get theirs. If it joined
+ * them now, it could win the slot back, and a password reset would wait for turn after turn. A
+ * client whose wait would end meanwhile keeps its chance. */
+static bool lets_waiters_go_first(const slotshare_smtp *smtp) {
+    return clock_coarse() < smtp->yields_until &&
+           smtp->yields_until + YIELD_CHECK_MS < smtp->session.deadline && has_waiters(smtp);
+}
+
 static int request_slot(slotshare_smtp *smtp) {
     /* Reuse the prepayment of a connection that has just failed, but only if a slot is free now. */
     const bool is_prepaid =
@@ -147,6 +157,11 @@ static int try_connect(slotshare_smtp *smtp, uint64_t *retry_ms) {
     result = check_first_message(smtp, retry_ms);
     if (result != SLOTSHARE_OK) {
         return result;
+    }
+
+    if (lets_waiters_go_first(smtp)) {
+        *retry_ms = YIELD_CHECK_MS;
+        return SLOTSHARE_FULL;
     }
     return request_slot(smtp);
 }

@@ -8,7 +8,8 @@
  *
  * A connection must close, with SLOTSHARE_EXCESS, if its slot is needed elsewhere or does not
  * cover the next message. So that it gets some work done first, it has a *turn* of TURN_MS from
- * its first message on, during which it does not give way to waiters on this host.
+ * its first message on, during which it does not give way to waiters on this host. After its turn,
+ * the client lets them go first for up to YIELD_MS, because processes get slots in no fixed order.
  */
 #include "shm/api/slots/message.h"
 #include "shm/api/smtp/reply.h"
@@ -21,7 +22,10 @@
 enum {
     STEP_WAIT_MS = 5000, /* the longest wait of a step, during which the slot is idle */
     TURN_MS = 10000,     /* how long a busy connection keeps a slot that others wait for */
+    YIELD_MS = 5000,
 };
+
+static const char slot_is_wanted[] = "others wait for the slot of this connection";
 
 /* The flags with which smtp_count() counts a message under its quotas. */
 enum { COUNT_QUOTAS = SLOTSHARE_COUNT_MESSAGE | SLOTSHARE_COUNT_ACCEPTED };
@@ -105,7 +109,8 @@ static bool may_use_slot(const slotshare_smtp *smtp, enum turn turn) {
     return result == SLOTSHARE_OK;
 }
 
-/* Return why the connection must close before its next message; NULL: it may stay. */
+/* Return why the connection must close, whether or not anybody on this host waits for its slot.
+ * NULL: there is no such reason. */
 static const char *find_reason_to_close(const slotshare_smtp *smtp, enum turn turn) {
     const struct smtp_session *session = &smtp->session;
     if (session->last_code == SMTP_GOING_DOWN) {
@@ -124,9 +129,6 @@ static const char *find_reason_to_close(const slotshare_smtp *smtp, enum turn tu
     if (!envelope_shares_limits(session->handle, LIMITS_OF_CONNECTION, &smtp->first, &smtp->mail)) {
         return "this message has other limits than its connection";
     }
-    if (turn == TURN_OVER && others_wait_for_slot(&session->handle->segment, session->slot)) {
-        return "others wait for the slot of this connection";
-    }
     return NULL;
 }
 
@@ -134,25 +136,47 @@ int slotshare_smtp_idle(slotshare_smtp *smtp) {
     if (!smtp_enter(smtp)) {
         return SLOTSHARE_EINVAL;
     }
-    if (smtp->session.stage == SMTP_CLOSED) {
+    struct smtp_session *session = &smtp->session;
+    if (session->stage == SMTP_CLOSED) {
         return SLOTSHARE_OK;
     }
 
+    /* A first message that comes only after a pause must count when it leaves. */
+    smtp->prepaid = 0;
+
     /* An idle connection gives way to everybody. */
     const char *reason = find_reason_to_close(smtp, TURN_OVER);
-    if (reason == NULL) {
-        return SLOTSHARE_OK;
+    if (reason == NULL && session->handle != NULL &&
+        slotshare_private_idle_slot_is_wanted(session->handle, session->slot, &session->idle)) {
+        reason = slot_is_wanted;
     }
-    smtp->hold = (struct slotshare_hold){.reason = reason};
-    return SLOTSHARE_EXCESS;
+    if (reason != NULL) {
+        smtp->hold = (struct slotshare_hold){.reason = reason};
+        return SLOTSHARE_EXCESS;
+    }
+
+    /* It has kept nobody waiting so far, so its next messages get a whole turn. */
+    if (present_turn(session) != TURN_NOT_BEGUN) {
+        session->turn_ends = clock_coarse() + TURN_MS;
+    }
+    return SLOTSHARE_OK;
 }
 
 /* ---- MAIL FROM ---- */
 
 /* One try of slotshare_smtp_mail(); see smtp_try in step.h. */
 static int try_mail(slotshare_smtp *smtp, uint64_t *retry_ms) {
-    smtp->hold.reason = find_reason_to_close(smtp, present_turn(&smtp->session));
+    const struct smtp_session *session = &smtp->session;
+    const enum turn turn = present_turn(session);
+    smtp->hold.reason = find_reason_to_close(smtp, turn);
     if (smtp->hold.reason != NULL) {
+        return SLOTSHARE_EXCESS;
+    }
+
+    if (turn == TURN_OVER && session->handle != NULL &&
+        others_wait_for_slot(&session->handle->segment, session->slot)) {
+        smtp->hold.reason = slot_is_wanted;
+        smtp->yields_until = clock_coarse() + YIELD_MS;
         return SLOTSHARE_EXCESS;
     }
 
@@ -185,6 +209,7 @@ static void begin_envelope(struct smtp_session *session) {
     session->owes_outcome = true;
     session->replies = 0;
     session->refusal[0] = '\0';
+    session->idle = (struct idle_watch){0};
 
     if (session->turn_ends == 0) {
         session->turn_ends = clock_coarse() + TURN_MS;

@@ -331,9 +331,10 @@ static void let_b_wait_for_a(void) {
 
     assert_false(is_readable(b, 0));
     assert_int_equal(slotshare_smtp_connect(b, MAIL(1), FOREVER_MS), SLOTSHARE_AGAIN);
-    while (slotshare_smtp_idle(a) != SLOTSHARE_EXCESS) {
+    while (stat_of(observer, "limit:l").waiting == 0) {
         nap();
     }
+    assert_int_equal(slotshare_smtp_idle(a), SLOTSHARE_EXCESS);
 }
 
 SMTP_TEST(a_busy_connection_yields_to_a_waiter_after_its_turn, ONE_CONNECTION) {
@@ -343,6 +344,71 @@ SMTP_TEST(a_busy_connection_yields_to_a_waiter_after_its_turn, ONE_CONNECTION) {
 
     skipped_ms += 10000;
     assert_int_equal(slotshare_smtp_mail(a, MAIL(1)), SLOTSHARE_EXCESS);
+}
+
+SMTP_TEST(after_its_turn_a_client_asks_for_no_slot_while_others_wait, ONE_CONNECTION) {
+    let_b_wait_for_a();
+    skipped_ms += 10000;
+    assert_int_equal(slotshare_smtp_mail(a, MAIL(1)), SLOTSHARE_EXCESS);
+
+    /* The observer stands for a waiter that is slow to wake up. */
+    slotshare_smtp_closed(b);
+    struct thread *waiter;
+    assert_goes(handle_get_thread_state(observer, &waiter));
+    _Atomic uint32_t *awaited = &observer->segment.owners[waiter->owner].waiting;
+    atomic_store(awaited, stat_of(observer, "limit:l").index + 1);
+
+    slotshare_smtp_closed(a);
+    assert_false(is_readable(a, 0));
+    for (int i = 0; i < 3; i++) {
+        assert_int_equal(slotshare_smtp_connect(a, MAIL(1), FOREVER_MS), SLOTSHARE_AGAIN);
+        assert_true(is_readable(a, -1));
+    }
+    assert_int_equal(stat_of(observer, "limit:l").in_use, 0);
+
+    atomic_store(awaited, 0);
+    assert_goes(slotshare_smtp_connect(a, MAIL(1), FOREVER_MS));
+}
+
+SMTP_TEST(an_idle_connection_stays_if_only_it_has_waited, ONE_CONNECTION) {
+    let_b_wait_for_a();
+    slotshare_smtp_closed(a);
+    assert_true(is_readable(b, -1));
+    begin(b, MAIL(1));
+    finish(b, 1);
+    assert_goes(slotshare_smtp_idle(b));
+
+    skipped_ms += 10000;
+    assert_goes(slotshare_smtp_idle(b));
+    assert_goes(slotshare_smtp_mail(b, MAIL(1)));
+}
+
+SMTP_TEST(after_a_refusal_idle_connections_leave_a_slot_free_for_an_hour,
+          LIMIT("connections = 2")) {
+    const struct slotshare_connection to = {.domain = "d"};
+    slotshare_slot slot;
+    assert_goes(dial(a, MAIL(1)));
+    assert_goes(dial(b, MAIL(1)));
+    assert_goes(slotshare_smtp_idle(a));
+    assert_int_equal(slotshare_acquire(observer, &to, &slot), SLOTSHARE_FULL);
+    assert_goes(slotshare_smtp_idle(a)); /* that caller may yet join a queue */
+    assert_int_equal(slotshare_smtp_idle(a), SLOTSHARE_EXCESS);
+
+    slotshare_smtp_closed(a);
+    assert_goes(slotshare_smtp_idle(b));
+    assert_goes(dial(a, MAIL(1)));
+    assert_int_equal(slotshare_smtp_idle(a), SLOTSHARE_EXCESS);
+
+    skipped_ms += 3600000;
+    assert_goes(slotshare_smtp_idle(a));
+}
+
+SMTP_TEST(a_first_message_after_a_pause_counts_when_it_leaves, RATE) {
+    assert_goes(dial(a, MAIL(3)));
+    assert_goes(slotshare_smtp_idle(a));
+    const int before = counted();
+    assert_goes(slotshare_smtp_mail(a, MAIL(3)));
+    assert_int_equal(counted(), before + 3);
 }
 
 SMTP_TEST(a_client_does_not_take_back_the_slot_that_it_has_yielded, ONE_CONNECTION) {
