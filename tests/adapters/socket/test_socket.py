@@ -110,6 +110,36 @@ class SocketTest(Case):
         self.assertEqual(client.ask("give untied"), "ok")
         self.assertEqual(self.in_use(), 0)
 
+    def test_keep_and_waiters(self):
+        holder, other = self.connect(), self.connect()
+        first, second = (holder.ask(f"take host={HOST}").split()[1] for _ in range(2))
+        self.assertEqual([holder.ask(f"keep id={first}{word}") for word in ("", " idle")], ["yes", "yes"])
+        self.assertEqual((other.ask(f"keep id={first}"), other.ask(f"waiters host={HOST}")), ("no", "ok 0"))
+
+        other.send(f"take host={HOST} wait=600")
+        eventually("it waits", lambda: holder.ask(f"waiters host={HOST}") == "ok 1")
+        self.assertEqual([holder.ask(f"keep id={first}{word}") for word in ("", " idle")], ["wanted", "wanted"])
+        holder.ask(f"give id={second}")
+        self.assertRegex(other.receive(), r"^ok \d+$")
+        eventually("a served waiter is forgotten", lambda: holder.ask(f"keep id={first}") == "yes")
+        self.assertEqual([holder.ask(f"keep id={first} idle") for _ in range(3)], ["yes"] * 3)
+
+        self.assertEqual(other.ask(f"take host={HOST}"), "full")
+        self.assertEqual([holder.ask(f"keep id={first}{word}") for word in (" idle", " idle", "")], ["yes", "wanted", "yes"])
+        self.assertEqual(self.call(SLOTSHARE, "override", "--host", HOST, "set", "0", "--for", "1h")[0], 0)
+        self.assertEqual(holder.ask(f"keep id={first}"), "no")
+
+    def test_messages_get_a_rate_in_the_order_of_their_requests(self):
+        clients = [self.start_quota(f'[host "{HOST}"]\nmessage_rate = 1/s\n'), self.connect()]
+        for client in clients:
+            self.assertRegex(client.ask(f"take host={HOST} wait=60"), "^ok")
+        old, new = clients
+        self.assertEqual(old.ask("send wait=60"), "ok")
+        new.send("send wait=60")
+        self.connect().ask("hello")  # by then, the service has read that request
+        self.assertEqual(old.ask("send wait=60"), "ok")
+        self.assertEqual(select.select([new.socket], [], [], 0)[0], [new.socket])
+
     def test_a_look_reclaims_the_slots_of_dead_processes(self):
         """A client that is told "no" does not try, so nothing else would reclaim them."""
         client = self.connect()

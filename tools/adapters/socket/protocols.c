@@ -19,6 +19,7 @@
 /* ---- lines ---- */
 
 void answer_line(struct service *service, struct client *client) {
+    client->line_number = ++service->lines;
     if (strncmp(client->line, "exim ", strlen("exim ")) == 0) {
         exim_answer(service, client, client->line + strlen("exim "));
     } else {

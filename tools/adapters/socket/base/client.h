@@ -56,6 +56,7 @@ struct client {
     size_t out_length;
     char line[LINE_BYTES + 1];               /**< the line that is being served */
     struct request request;                  /**< the request in that line */
+    uint64_t line_number;                    /**< of that line, among those of all clients */
     char counter[SLOTSHARE_COUNTER_MAX + 1]; /**< the counter that it waits for */
     int64_t deadline;                        /**< when its wait ends, in ms */
     bool polls; /**< it waits in retry_waiting_requests(), not in the queue */

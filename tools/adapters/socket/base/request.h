@@ -31,6 +31,7 @@ struct request {
     int64_t queued_ms;  /**< age of the message */
     int64_t staged;     /**< the client counts quotas before the data, and reports the outcome */
     int64_t is_retry;   /**< a receiver has deferred the message before */
+    int64_t is_idle;    /**< of "keep": the connection has no message to send */
     int64_t stage;      /**< of "send": a flag of enum slotshare_counting; 0: both stages */
     int64_t outcome;    /**< an enum mail_outcome; MAIL_OUTCOMES: not given */
     bool needs_limits;  /**< the mail also waits on a host without a segment */

@@ -63,6 +63,7 @@ struct service {
     int64_t poll_at; /**< when to call retry_waiting_requests(), in ms; 0: no client polls */
     struct client *clients;
     unsigned client_count;
+    uint64_t lines; /**< how many all clients have sent */
     struct process *processes;
     struct lease *leases; /**< the leases of clients that send lines */
     uint64_t last_id;

@@ -7,8 +7,8 @@
  *     ok 17
  *
  * This file parses a line into client->request, and calls the function for its verb. The verbs that
- * a limit can refuse are answered in look.c, take.c and send.c, "waits" in refusal.c, and the
- * others here.
+ * a limit can refuse are answered in look.c, take.c, send.c and keep.c, "waits" in refusal.c, and
+ * the others here.
  */
 #include "tools/adapters/socket/line/line_protocol.h"
 
@@ -22,6 +22,7 @@
 #include "tools/adapters/socket/base/backlog.h"
 #include "tools/adapters/socket/base/outcome.h"
 #include "tools/adapters/socket/line/grant.h"
+#include "tools/adapters/socket/line/keep.h"
 #include "tools/adapters/socket/line/look.h"
 #include "tools/adapters/socket/line/refusal.h"
 #include "tools/adapters/socket/line/send.h"
@@ -69,6 +70,7 @@ static const struct key_value_row request_words[] = {
     FLAG("equal", equal, 1),
     FLAG("staged", staged, 1),
     FLAG("retry", is_retry, 1),
+    FLAG("idle", is_idle, 1),
     FLAG("stage=attempt", stage, SLOTSHARE_COUNT_ATTEMPT),
     FLAG("stage=accepted", stage, SLOTSHARE_COUNT_ACCEPTED),
     FLAG("result=accepted", outcome, MAIL_ACCEPTED),
@@ -307,6 +309,8 @@ void dispatch_line_request(struct service *service, struct client *client) {
                  {"look", answer_slot_availability_query},
                  {"take", answer_take_slot},
                  {"send", answer_send_request},
+                 {"keep", answer_whether_to_keep_connection},
+                 {"waiters", answer_number_of_waiters},
                  {"tie", answer_tie_slot_to_connection},
                  {"report", answer_smtp_reply_report},
                  {"outcome", answer_outcome},
@@ -338,6 +342,6 @@ void dispatch_line_request(struct service *service, struct client *client) {
         }
     }
     client_append(client,
-                  "error no such verb: hello, look, take, send, tie, report, give, refused, "
-                  "waits, looks, outcome\n");
+                  "error no such verb: hello, look, take, send, keep, tie, report, give, refused, "
+                  "waits, waiters, looks, outcome\n");
 }

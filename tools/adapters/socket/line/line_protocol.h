@@ -2,6 +2,7 @@
 #pragma once
 /** The steps of the line protocol, for code that builds on it (exim.h). Those named answer_* take
  * client->request, and either append an answer or make the client wait. */
+#include "include/private/idle.h"
 #include "tools/adapters/lib/service/receipt.h"
 #include "tools/adapters/socket/base/lease.h"
 
@@ -13,6 +14,7 @@ struct line_lease {
     char identity[SLOTSHARE_BINDING_MAX + 1];      /**< the binding with its sender */
     char last_identity[SLOTSHARE_BINDING_MAX + 1]; /**< of its last message; "": `identity` */
     struct receipt receipt;                        /**< for stage=accepted, until its outcome */
+    struct idle_watch idle;
     struct {
         uint64_t part;        /**< key of its mail (struct part) */
         bool is_unclaimed;    /**< it is reserved for a transport that has yet to come */

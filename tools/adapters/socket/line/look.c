@@ -18,11 +18,8 @@ static bool waits_for_counter(const struct client *client, const char *counter) 
     return client->waits && strcmp(client->counter, counter) == 0;
 }
 
-/* Return how many wait for the limit that refuses: by the library's count, or by that of this
- * service's clients if that is higher. */
-static int count_clients_waiting_for_limit(const struct service *service,
-                                           const struct slotshare_explanation *why) {
-    const struct slotshare_limit *limit = &why->counter[why->decisive];
+int count_clients_waiting_for_limit(const struct service *service,
+                                    const struct slotshare_limit *limit) {
     int count = 0;
 
     for (const struct client *client = service->clients; client != NULL; client = client->next) {
@@ -86,7 +83,7 @@ bool has_too_many_waiters(const struct service *service, const struct request *r
         count_waiters_of_same_group(service, request, limit->counter) < request->waiters) {
         max_waiters *= 2;
     }
-    return count_clients_waiting_for_limit(service, why) >= max_waiters;
+    return count_clients_waiting_for_limit(service, limit) >= max_waiters;
 }
 
 /* @return SLOTSHARE_OK: a slot is free for this connection, or worth waiting for; SLOTSHARE_FULL:

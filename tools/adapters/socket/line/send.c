@@ -28,6 +28,7 @@ static void finish_send_request(struct service *service, struct client *client, 
             booking_cancel(&lease->booking);
         }
         note_message_counted(service, client);
+        line_lease_of(lease)->idle = (struct idle_watch){0};
         client_append(client, "ok\n");
         return;
     }
@@ -71,6 +72,7 @@ void answer_send_request(struct service *service, struct client *client) {
     }
     if (count_may_succeed_in_time(client, result, retry_ms) &&
         schedule_request_retry(service, client, answer_send_request)) {
+        retry_no_later_than(service, retry_ms);
         return;
     }
     finish_send_request(service, client, lease, is_reserved, result, &retry_ms);

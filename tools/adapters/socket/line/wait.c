@@ -14,6 +14,10 @@
  */
 #include "tools/adapters/socket/line/wait.h"
 
+#include <stdlib.h>
+
+#include "base/macros.h"
+
 enum {
     POLL_MS = 20,  /* between two attempts of a client that waits outside the library's queue */
     IDLE_MS = 1000 /* between two calls of retry_waiting_requests() if no client polls */
@@ -37,6 +41,13 @@ bool schedule_request_retry(struct service *service, struct client *client,
     return client->polls;
 }
 
+void retry_no_later_than(struct service *service, uint64_t retry_ms) {
+    if (retry_ms < POLL_MS) {
+        const int64_t due = service_clock() + (int64_t)retry_ms;
+        service->poll_at = MIN(due, service->poll_at);
+    }
+}
+
 void end_wait(struct client *client) {
     client->polls = false;
     client->waits = false;
@@ -45,6 +56,13 @@ void end_wait(struct client *client) {
 bool count_may_succeed_in_time(const struct client *client, int result, uint64_t retry_ms) {
     return result == SLOTSHARE_FULL &&
            (retry_ms == RETRY_UNKNOWN || retry_ms <= (uint64_t)ms_until_deadline(client));
+}
+
+/* By the age of the client instead, an old newsletter would always come before a password reset. */
+static int compare_newest_request_first(const void *a, const void *b) {
+    const uint64_t first = (*(struct client *const *)a)->line_number;
+    const uint64_t second = (*(struct client *const *)b)->line_number;
+    return (first < second) - (first > second);
 }
 
 static void resume_polling_clients(struct service *service) {
@@ -60,7 +78,7 @@ static void resume_polling_clients(struct service *service) {
         }
     }
 
-    /* The list has the newest client first, so this begins with the oldest. */
+    qsort(polling, count, sizeof(struct client *), compare_newest_request_first);
     while (count > 0) {
         count--;
         struct client *client = polling[count];
@@ -76,5 +94,10 @@ int retry_waiting_requests(struct service *service) {
     if (service->poll_at != 0 && service->poll_at <= service_clock()) {
         resume_polling_clients(service);
     }
-    return service->poll_at != 0 ? POLL_MS : IDLE_MS;
+    if (service->poll_at == 0) {
+        return IDLE_MS;
+    }
+
+    const int64_t left_ms = service->poll_at - service_clock();
+    return (int)MAX(left_ms, 0);
 }

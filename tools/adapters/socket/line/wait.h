@@ -8,6 +8,10 @@
 /** Return how long the request may still wait; 0: its time is over. */
 int ms_until_deadline(const struct client *client);
 
+/** After schedule_request_retry(): poll at the moment when a rate limit gets capacity. The
+ * library's waiters do so, too, and would otherwise take all of it. */
+void retry_no_later_than(struct service *service, uint64_t retry_ms);
+
 /** End a wait of either kind. The caller must answer the client, or let it wait again. */
 void end_wait(struct client *client);
 
