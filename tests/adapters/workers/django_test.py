@@ -13,6 +13,8 @@ import smtplib
 import subprocess
 import sys
 import tempfile
+import threading
+import types
 import unittest
 import warnings
 from concurrent.futures import ThreadPoolExecutor
@@ -69,9 +71,22 @@ class Backend(Case):
         warnings.filterwarnings("ignore", category=PendingDeprecationWarning)  # Django 6.1, about get_connection() and EMAIL_*
         self.enterContext(mock.patch.object(EmailBackend, "slotshare", {"config": self.config, "wait": PATIENCE}))
         self.enterContext(override_settings(**self.settings(OURS)))
+        self.enterContext(mock.patch("slotshare.django._IDLE_MAX_S", 10 * PATIENCE))  # so that it cannot free a slot for a test
 
-    def take_the_slot(self):
-        return SMTP(RELAY, self.relay.port, "bystander.example", config=self.config, wait=0)
+    def take_the_slot(self, wait=0):
+        return SMTP(RELAY, self.relay.port, "bystander.example", config=self.config, wait=wait)
+
+    def logins(self):
+        return self.relay.verbs.count("AUTH")
+
+    def own_login(self):
+        class OwnLogin(EmailBackend):
+            def open(self):
+                if is_new := super().open():
+                    self.connection.docmd("AUTH", "PLAIN AG1lAHNlY3JldA==")
+                return is_new
+
+        return OwnLogin(RELAY, self.relay.port, "", "", **({"alias": "own"} if self.uses_mailers else {}))
 
     def compare(self, program, count, deferred=()):
         """The program must have the same result with both backends, and deliver the same `count` messages."""
@@ -97,9 +112,79 @@ class Backend(Case):
             return [backend.send_messages([message]) for message in messages(3)]
 
     def test_a_login_that_only_we_need_is_retried(self):
-        self.compare(self.send_singly, 3, deferred=[2, 4])
+        self.relay.per_session = 1
+        with self.deferred_logins(2, 4):
+            self.assertEqual(self.send_singly(), [1] * 3)
+        self.assertEqual((self.arrived(), self.logins()), (addresses(3), 5))
 
-    def test_open_reports_what_djangos_does_and_then_has_no_slot(self):
+    def test_a_loop_logs_in_once_also_with_pauses_and_refusals(self):
+        self.relay.refuse = lambda to: "550 5.1.1 unknown" if to.startswith("1@") else None
+        idle = self.enterContext(mock.patch.object(SMTP, "idle", autospec=True, side_effect=SMTP.idle))
+        with mail.get_connection(fail_silently=True) as backend:
+            for message in messages(3):
+                backend.send_messages([message])
+                idle.reset_mock()
+                wait_for("it was idle", lambda: idle.call_count >= 2)
+        self.assertEqual((len(self.arrived()), self.logins()), (2, 1))
+
+    @unittest.skipUnless(IS_LONG, "needs --long")
+    def test_a_message_waits_for_a_slow_rate_in_its_connection(self):
+        self.set_limits("connections = 1\nmessage_rate = 1/6s")
+        with mail.get_connection() as backend:
+            self.assertEqual([backend.send_messages([message]) for message in messages(2)], [1, 1])
+        self.assertEqual(self.logins(), 1)
+
+    def test_a_relay_may_hang_up_between_calls(self):
+        self.relay.idle_s = 0.01
+        with mail.get_connection() as backend:
+            for message in messages(2):
+                self.assertEqual(backend.send_messages([message]), 1)
+                wait_for("it has hung up", lambda: self.relay.open == 0)
+        self.assertEqual(self.arrived(), addresses(2))
+
+    def test_a_kept_connection_repeats_no_content(self):
+        self.relay.refuse_text = lambda _: "421 4.3.2 going down"
+        with mail.get_connection() as backend:
+            self.assertRaises(smtplib.SMTPDataError, backend.send_messages, messages(1))
+        self.assertEqual(self.relay.verbs.count("DATA"), 1)
+
+    def test_a_time_limit_amid_a_message_does_not_spoil_the_next_one(self):
+        first, second = messages(2)
+        with mail.get_connection() as backend:
+            with mock.patch("smtplib.SMTP.data", side_effect=KeyboardInterrupt), contextlib.suppress(KeyboardInterrupt):
+                backend.send_messages([first])
+            backend.send_messages([second])
+        self.assertEqual((self.arrived(), self.logins()), (second.to, 2))
+
+    def test_an_abandoned_or_long_idle_connection_ends_with_its_thread(self):
+        def has_ended():
+            return self.relay.open == 0 and not any(thread.name == "slotshare" for thread in threading.enumerate())
+
+        mail.get_connection().open()
+        wait_for("the abandoned one ends", has_ended)
+        with mock.patch("slotshare.django._IDLE_MAX_S", 0), mail.get_connection():
+            wait_for("the idle one ends", has_ended)
+
+    def test_a_client_that_never_waits_gets_the_slot_of_an_idle_connection(self):
+        def gets_the_slot():
+            with contextlib.suppress(Held):
+                return self.take_the_slot().quit()
+            return None
+
+        with mail.get_connection() as backend:
+            wait_for("the first time", gets_the_slot)
+            backend.send_messages(messages(1))
+            wait_for("it now leaves the slot free unasked", lambda: self.relay.open == 0)
+
+    def test_no_connection_stays_where_no_thread_can_watch_it(self):
+        for obstacle in (mock.patch.dict(sys.modules, uwsgi=types.SimpleNamespace(has_threads=0)),
+                         mock.patch("slotshare.django.threading", Thread=mock.Mock(side_effect=RuntimeError))):
+            with obstacle, mail.get_connection() as backend:
+                self.take_the_slot().quit()
+                self.assertEqual(backend.send_messages(messages(1)), 1)
+                self.take_the_slot().quit()
+
+    def test_open_reports_what_djangos_does_and_then_gives_way(self):
         def outcome(**options):
             backend = mail.get_connection(**options)
             self.addCleanup(backend.close)
@@ -114,25 +199,28 @@ class Backend(Case):
         for backend, fault, is_silent in itertools.product(results, faults, (False, True)):
             with override_settings(**self.settings(backend)), mock.patch.dict(vars(self.relay), fault):
                 results[backend].append(outcome(fail_silently=is_silent))
-            self.take_the_slot().quit()
+            self.take_the_slot(PATIENCE).quit()
         self.assertEqual(results[OURS], results[OWN])
         self.assertEqual(results[OURS][:4], [(True, False), (True, False), smtplib.SMTPAuthenticationError, None])
 
-    def test_open_needs_a_slot(self):
-        with self.take_the_slot(), self.assertLogs("slotshare.django"):
-            self.assertRaises(Held, mail.get_connection(slotshare={"wait": 0}).open)
+    def test_open_leaves_a_limit_to_the_messages(self):
+        with self.take_the_slot(), self.assertLogs("slotshare.django"), mail.get_connection(slotshare={"wait": 0}) as backend:
+            self.assertRaises(Held, backend.send_messages, messages(1))
         self.assertEqual(len(self.relay.peers), 1)
 
     def test_a_subclass_can_log_in_by_itself(self):
-        class OwnLogin(EmailBackend):
-            def open(self):
-                if is_new := super().open():
-                    self.connection.docmd("AUTH", "PLAIN AG1lAHNlY3JldA==")
-                return is_new
-
-        with OwnLogin(RELAY, self.relay.port, "", "", **({"alias": "own"} if self.uses_mailers else {})) as backend:
+        with self.own_login() as backend:
             self.assertEqual([backend.send_messages([message]) for message in messages(2)], [1, 1])
-        self.assertEqual([each.session.login for each in self.relay.mails], ["me"] * 2)
+        self.assertEqual(([each.session.login for each in self.relay.mails], self.logins()), (["me"] * 2, 1))
+
+    def test_that_subclass_logs_in_again_when_its_connection_has_ended(self):
+        self.relay.per_session = 1
+        with self.own_login() as backend:
+            sent = [backend.send_messages([message]) for message in messages(2)]
+            self.take_the_slot(PATIENCE).quit()
+            sent.append(backend.send_messages(messages(3)[2:]))
+        self.assertEqual((sent, self.arrived()), ([1] * 3, addresses(3)))
+        self.assertEqual([each.session.login for each in self.relay.mails], ["me"] * 3)
 
     def test_threads_that_keep_their_backends_open(self):
         def program():
@@ -157,14 +245,14 @@ class Backend(Case):
         batch[0].bcc = batch[1].to
         self.compare(lambda: mail.get_connection(fail_silently=True).send_messages(batch), 2)
 
-    def test_an_open_backend_has_no_slot_between_calls_or_after_an_error(self):
+    def test_an_open_backend_gives_way_between_calls_and_after_an_error(self):
         self.relay.refuse = lambda to: "450 4.2.0 later" if to.startswith("1@") else None
         with mail.get_connection() as backend:
-            self.take_the_slot().quit()
+            self.take_the_slot(PATIENCE).quit()
             self.assertRaises(smtplib.SMTPRecipientsRefused, backend.send_messages, messages(2))
-            self.take_the_slot().quit()
+            self.take_the_slot(PATIENCE).quit()
             self.assertEqual(backend.send_messages(messages(1)), 1)
-            self.take_the_slot().quit()
+            self.take_the_slot(PATIENCE).quit()
 
     def test_no_mail_leaves_without_tls_after_a_silent_failure(self):
         with contextlib.closing(mail.get_connection(fail_silently=True)) as backend:
@@ -191,15 +279,17 @@ class Backend(Case):
     def test_a_relay_with_another_certificate_gets_neither_password_nor_mail(self):
         with mail.get_connection() as backend, self.assertLogs("slotshare.django"):
             backend.send_messages(messages(1))
+            self.take_the_slot(PATIENCE).quit()
             self.new_certificate()
             for _ in range(2):
                 self.assertRaises(Held, backend.send_messages, messages(1))
-        self.assertEqual((self.relay.verbs.count("AUTH"), self.relay.verbs.count("MAIL")), (2, 1))  # open() has logged in, too
+        self.assertEqual((self.logins(), self.relay.verbs.count("MAIL")), (1, 1))
 
     def test_children_can_use_an_open_backend(self):
         first, *others = messages(4)
         with mail.get_connection() as backend, warnings.catch_warnings(action="ignore"):  # about fork() with threads
             backend.send_messages([first])
+            self.take_the_slot(PATIENCE).quit()
             wait_for("the relay is quiet", lambda: self.relay.open == 0)
             context = multiprocessing.get_context("fork")
             go = context.Event()  # so that no child inherits a socket of the relay
@@ -210,6 +300,18 @@ class Backend(Case):
             for child in children:
                 child.join()
         self.assertEqual((self.arrived(), self.relay.most), (addresses(4), 1))
+
+    def test_a_child_leaves_an_open_connection_to_its_parent(self):
+        self.set_limits("connections = 2")
+        first, second, third = messages(3)
+        with mail.get_connection() as backend, warnings.catch_warnings(action="ignore"):
+            backend.send_messages([first])
+            child = multiprocessing.get_context("fork").Process(target=lambda: (backend.send_messages([second]), backend.close()))
+            child.start()
+            child.join()
+            backend.send_messages([third])
+        sessions = [self.relay.ledger.sessions.index(each.original) for each in self.relay.mails]
+        self.assertEqual((self.arrived(), sessions), (addresses(3), [0, 1, 0]))
 
 
 @unittest.skipUnless(HAS_MAILERS, "needs Django 6.1")

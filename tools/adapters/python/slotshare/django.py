@@ -1,33 +1,48 @@
 # SPDX-License-Identifier: MIT
 """Django's SMTP backend under the limits: name "slotshare.django.EmailBackend" in MAILERS, or as EMAIL_BACKEND.
 
-Django's callers keep idle connections, and abandon those whose login has failed. Each would keep its slot. So here a connection
-exists only during send_messages(), and for a moment in open(), whose callers expect it to test the settings.
+An open backend keeps its connection between calls, as Django's does. But callers leave such connections idle or abandon them, and each
+has a slot. So a thread watches the connection, and ends it when other mail wants the slot. The backend's lock keeps it out of a call.
 
 From open() to close(), Django's own backend logs in once, so no later message can meet a deferred login or another certificate.
-This one keeps its disconnected client for that time, and each call of send_messages() is a reopening of slotshare.smtp, which handles both.
+This one keeps its disconnected client for that time, and its next message is a reopening of slotshare.smtp, which handles both.
 """
 from __future__ import annotations
 
 import contextlib
 import functools
 import logging
+import os
 import smtplib
-from typing import Any, Callable, Iterator, Mapping, Sequence
+import sys
+import threading
+import time
+import weakref
+from typing import Any, Callable, ContextManager, Iterator, Mapping, Sequence
 
 from django.core.mail import EmailMessage
 from django.core.mail.backends import smtp
 
 from . import CLOSE_S
-from .smtp import SMTP, SMTP_SSL, Held
+from .smtp import _IDLE_CHECK_S, SMTP, SMTP_SSL, Held
 
 __all__ = ["EmailBackend"]
 
 _DEFAULTS: dict[str, Any] = {"is_relay": True, "wait": 600}
+_IDLE_MAX_S = 60
 
 
 class _Held(Held, smtplib.SMTPException):
     """fail_silently and the retries of tasks expect an SMTPException for mail that was not sent."""
+
+
+class _NeedsOpening(Exception):
+    """A kept connection has ended before the message. A subclass has logged in by hand, so only its open() can make another one."""
+
+
+def _threads_run_between_calls() -> bool:
+    """Without enable-threads, a worker of uWSGI keeps Python's global lock while it waits for a request."""
+    return "uwsgi" not in sys.modules or bool(getattr(sys.modules["uwsgi"], "has_threads", False))
 
 
 @contextlib.contextmanager
@@ -35,20 +50,76 @@ def _held_as_smtp_exception() -> Iterator[None]:
     try:
         yield
     except Held as held:
-        logging.getLogger(__name__).warning("slotshare: mail was not sent: %s", held)  # an error would be mailed to ADMINS
+        logging.getLogger(__name__).warning("slotshare: cannot send mail now: %s", held)  # an error would be mailed to ADMINS
         raise _Held(str(held), held.retry, held.max_recipients, held.another_host) from held.__cause__
 
 
 class _Client(SMTP):
     _resumes = True
+    _rests_since: float | None = None  # the end of the backend's last call; None: this is its first one
+    _is_watched = False
 
     def connect(self, *arguments: Any, **options: Any) -> tuple[int, bytes]:
         with _held_as_smtp_exception():
             return super().connect(*arguments, **options)
 
     def sendmail(self, *arguments: Any, **options: Any) -> dict[str, tuple[int, bytes]]:
+        needs_backend = self._rests_since is not None and self._opening is None
+        if needs_backend and not self.sock:
+            raise _NeedsOpening
+
         with _held_as_smtp_exception():
-            return super().sendmail(*arguments, **options)
+            try:
+                return super().sendmail(*arguments, **options)
+            except Held:
+                if needs_backend:
+                    raise _NeedsOpening from None
+                raise
+            except smtplib.SMTPException:
+                raise
+            except BaseException:  # such as a task's time limit; the next message must not continue this one
+                self.close()
+                raise
+
+    def rest(self, backend: Callable[[], object], lock: ContextManager[Any]) -> None:
+        """Keep the connection for the next call, if a thread can watch it. `backend` is a weak reference."""
+        self._rests_since = time.monotonic()
+        self._was_idle = True
+        if not self.sock or self._is_watched:
+            return
+
+        if _threads_run_between_calls():
+            with contextlib.suppress(RuntimeError):  # no thread can start, as at the exit
+                threading.Thread(target=self._watch, args=(backend, lock), name="slotshare", daemon=True).start()
+                self._is_watched = True
+        if not self._is_watched:
+            self.quit()
+
+    def _watch(self, backend: Callable[[], object], lock: ContextManager[Any]) -> None:
+        """A shorter pause than _IDLE_CHECK_S does not count as idle, so a loop of single messages has its turn, as a batch does."""
+        pause_s = _IDLE_CHECK_S
+        while True:
+            time.sleep(pause_s)
+            with lock:
+                idle_s = time.monotonic() - (self._rests_since or 0)
+                if idle_s < _IDLE_CHECK_S:
+                    pause_s = _IDLE_CHECK_S - idle_s
+                    continue
+
+                self._is_watched = False  # also if this thread dies
+                if idle_s >= _IDLE_MAX_S or backend() is None:
+                    self.quit()
+                with contextlib.suppress(Held):
+                    self.idle()
+                if not self.sock:
+                    return
+                self._is_watched = True
+                pause_s = _IDLE_CHECK_S
+
+    def leave_to_parent(self) -> None:
+        """Drop only the descriptor. close() would end the connection for the parent, too."""
+        self.sock = self.file = None
+        self._is_watched = False
 
     def quit(self) -> tuple[int, bytes]:
         """Always release the slot. An error here would make accepted mail look unsent."""
@@ -79,14 +150,15 @@ class EmailBackend(smtp.EmailBackend):  # type: ignore[misc]  # Django has no ty
         self.slotshare = {**_DEFAULTS, **self.slotshare, **(slotshare or {})}
         self._is_open = False  # the caller has called open(), and not yet close()
         self._is_sending = False
+        self._pid = os.getpid()
 
     @property
     def connection_class(self) -> Callable[..., SMTP]:
         return functools.partial(_SSLClient if self.use_ssl else _Client, **self.slotshare)
 
     def open(self) -> bool | None:
-        """Log in as Django does, and disconnect unless send_messages() is the caller. None means a silent failure."""
-        with self._lock:
+        """Log in as Django does. None means a silent failure."""
+        with self._lock_of_this_process():
             is_new: bool | None
             if self._is_sending:
                 is_new = super().open()
@@ -100,17 +172,13 @@ class EmailBackend(smtp.EmailBackend):  # type: ignore[misc]  # Django has no ty
             try:
                 is_new = super().open()
                 return is_new
+            except Held:  # programs handle that for each message
+                return False
             finally:
-                self._disconnect(keeps_client=is_new is not None)
-
-    def _disconnect(self, keeps_client: bool) -> None:
-        if keeps_client and self.connection and self.connection._opening is not None:
-            self.connection.quit()
-        else:
-            super().close()
+                self._end_call(keeps_client=is_new is not None)
 
     def close(self) -> None:
-        with self._lock:
+        with self._lock_of_this_process():
             self._is_open = False
             super().close()
 
@@ -118,14 +186,53 @@ class EmailBackend(smtp.EmailBackend):  # type: ignore[misc]  # Django has no ty
         if not email_messages:
             return 0
 
-        with self._lock:
+        with self._lock_of_this_process():
+            self._is_open |= bool(self.connection)  # the open() of a subclass need not call ours
             self._is_sending = True
-            keeps_client = False
             try:
-                if self.open() is None or not self.connection:
-                    return 0
-                keeps_client = self._is_open
-                return int(super().send_messages(email_messages))
+                return self._send_each(email_messages)
             finally:
                 self._is_sending = False
-                self._disconnect(keeps_client)
+                self._end_call(keeps_client=self._is_open)
+
+    def _connect(self) -> bool:
+        """Django 3.2 keeps a client whose STARTTLS or login has failed. No mail may use that."""
+        is_ready = False
+        try:
+            is_ready = self.open() is not None and bool(self.connection)
+            return is_ready
+        finally:
+            if not is_ready:
+                super().close()
+
+    def _send_each(self, email_messages: Sequence[EmailMessage]) -> int:
+        if not self._connect():
+            return 0
+
+        sent = 0
+        for message in email_messages:
+            try:
+                sent += super().send_messages([message])
+            except _NeedsOpening:
+                super().close()
+                if not self._connect():
+                    break
+                sent += super().send_messages([message])
+        return sent
+
+    def _end_call(self, keeps_client: bool) -> None:
+        if keeps_client and isinstance(self.connection, _Client):
+            self.connection.rest(weakref.ref(self), self._lock)
+        else:
+            super().close()
+
+    def _lock_of_this_process(self) -> ContextManager[Any]:
+        """After fork(), the connection stays with the parent, and so does its thread, which may have had the lock.
+
+        uWSGI does not run the hooks of os.register_at_fork()."""
+        if self._pid != os.getpid():
+            self._lock: ContextManager[Any] = threading.RLock()
+            self._pid = os.getpid()
+            if isinstance(self.connection, _Client):
+                self.connection.leave_to_parent()
+        return self._lock

@@ -34,9 +34,12 @@ from . import CLOSE_S, _load, _recipients
 
 __all__ = ["SMTP", "SMTP_SSL", "Held"]
 
-_AGAIN, _EINVAL = 3, -1
+_FULL, _AGAIN, _EINVAL = 1, 3, -1
 _RELAY, _BOUNCE = 1, 2
 _WAIT_MAX_MS = 2**31 - 1
+_IDLE_CHECK_S = 0.1  # how often a connection that we keep open asks whether it may stay
+_RATE_WAIT_MAX_S = 20  # in an open connection; then the message joins the queue, in time for gunicorn's 30 s
+_GOING_DOWN = 421
 _HOLDS_MAX = 3  # of one message; a pause can also begin during the greeting of the next connection
 _BACKOFF_MAX_S = 16  # between two failed reopenings
 _SAME_ADDRESS_S = 300  # a receiver would have closed an idle connection after this time (RFC 5321, 4.5.3.2.7)
@@ -158,6 +161,7 @@ class SMTP(smtplib.SMTP):
         self._opening: list[_Call] | None = None  # None: it cannot be repeated
         self._is_opening = False
         self._mechanism = ""  # of the last successful AUTH
+        self._was_idle = False  # the receiver has not taken a MAIL FROM since, so it may have hung up
 
         self._client = _new(os.fsencode(os.path.abspath(config)) if config else None)
         if not self._client:
@@ -177,13 +181,19 @@ class SMTP(smtplib.SMTP):
                      binding=_encode(self.binding), source_address=_encode(self._source), sender=_encode(self.sender),
                      queue_id=_encode(self.queue_id), age_s=int(max(age, 0)), recipients=_recipients(recipients), flags=flags)
 
-    def _ask(self, step: Callable[..., int], *arguments: Any) -> None:
+    def _run(self, step: Callable[..., int], *arguments: Any) -> int:
         """Wait here and not in the library, so that signal handlers run."""
         descriptor = _nonblocking(self._client)
         while (result := step(self._client, *arguments)) == _AGAIN:
             with selectors.DefaultSelector() as selector:
                 selector.register(descriptor, selectors.EVENT_READ)
                 selector.select()
+        return result
+
+    def _ask(self, step: Callable[..., int], *arguments: Any) -> None:
+        self._hold_unless_ok(self._run(step, *arguments))
+
+    def _hold_unless_ok(self, result: int) -> None:
         if result == 0:
             return
 
@@ -197,9 +207,22 @@ class SMTP(smtplib.SMTP):
             raise ValueError(reason)
         raise Held(reason, why.retry_ms / 1000, why.max_recipients, bool(why.another_host))
 
+    def _count(self, mail: _Mail) -> None:
+        """The library waits only five seconds for a rate limit, so under 1/10s each message would log in. Wait on, as an idle connection.
+
+        A reopening may follow, which waits too, so use only half of `wait`."""
+        deadline = time.monotonic() + min(self.wait / 2, _RATE_WAIT_MAX_S)
+        while (result := self._run(_mail, mail)) == _FULL:
+            if time.monotonic() + _why(self._client).contents.retry_ms / 1000 >= deadline:
+                break
+            self.idle()
+            time.sleep(_IDLE_CHECK_S)
+        self._hold_unless_ok(result)
+
     def _get_socket(self, host: str, port: int, timeout: float | None) -> socket.socket:
         """Subclasses of smtplib.SMTP open their connections here."""
         self.close()
+        self._was_idle = False
         self._receiver = host
         self._source = ""
         if isinstance(self.source_address, tuple) and self.source_address[0] not in ("", "0.0.0.0", "::"):
@@ -283,6 +306,16 @@ class SMTP(smtplib.SMTP):
             return not self.does_esmtp  # after a deferred EHLO, smtplib falls back to HELO
         return not isinstance(error, ssl.SSLCertVerificationError)
 
+    def _send_once(self, *arguments: Any, **options: Any) -> dict[str, tuple[int, bytes]]:
+        was_connected = bool(self.sock)
+        try:
+            return super().sendmail(*arguments, **options)
+        except (smtplib.SMTPServerDisconnected, smtplib.SMTPResponseException) as error:
+            if not (was_connected and self._was_idle and getattr(error, "smtp_code", _GOING_DOWN) == _GOING_DOWN):
+                raise
+            self.close()
+            raise Held(f"this message needs a new connection, because {self._receiver} has ended the idle one") from error
+
     def _send_with_reopenings(self, *arguments: Any, **options: Any) -> dict[str, tuple[int, bytes]]:
         must_reopen = self._resumes and not self.sock
         holds, backoff_s, deadline = 0, 1, None
@@ -291,7 +324,7 @@ class SMTP(smtplib.SMTP):
                 if must_reopen:
                     self._reopen()
                     must_reopen = False
-                return super().sendmail(*arguments, **options)
+                return self._send_once(*arguments, **options)
             except Held as held:
                 holds += 1
                 if must_reopen or self._opening is None or held.retry > self.wait or holds > _HOLDS_MAX:
@@ -352,8 +385,12 @@ class SMTP(smtplib.SMTP):
     def mail(self, sender: str, options: Sequence[str] = ()) -> tuple[int, bytes]:
         self._accepted = 0
         if self.sock:
-            self._ask(_mail, self._describe(self.recipients or 1, is_bounce=sender in ("", "<>")))
-        return super().mail(sender, options)
+            self._count(self._describe(self.recipients or 1, is_bounce=sender in ("", "<>")))
+
+        code, text = super().mail(sender, options)
+        if code != _GOING_DOWN:
+            self._was_idle = False
+        return code, text
 
     def rcpt(self, recip: str, options: Sequence[str] = ()) -> tuple[int, bytes]:
         code, text = super().rcpt(recip, options)
@@ -368,6 +405,7 @@ class SMTP(smtplib.SMTP):
 
     def idle(self) -> None:
         """Call this about once a second while you keep the connection for later mail. Held means that it had to end."""
+        self._was_idle = True
         self._ask(_idle)
 
     def close(self) -> None:
