@@ -27,7 +27,7 @@ else()
     add_custom_target(slotshare_wheel ALL DEPENDS ${wheel})
     install(FILES ${wheel} DESTINATION ${CMAKE_INSTALL_DATADIR}/slotshare/python)
 endif()
-install(FILES node/slotshare.js node/slotshare.d.ts node/package.json
+install(FILES node/slotshare.js node/slotshare.d.ts node/package.json node/nodemailer-pool.js
               node/nodemailer-transport.js node/nodemailer-transport.d.ts node/README.md
         DESTINATION ${CMAKE_INSTALL_DATADIR}/slotshare/node)
 # The plugin as a single file, too, for plugins/ of Haraka.

@@ -167,15 +167,53 @@ class Nodemailer6(Case):
         sessions = iter([run, lambda dialogue: dialogue.say("421 busy"), lambda _: None, run, hang_up_after_content])
         self.enterContext(mock.patch.object(Dialogue, "run", lambda dialogue: next(sessions, run)(dialogue)))
         self.start_services()
-        results = self.result(self.begin("return batch(create({ ...server, pool: true, maxConnections: 1 }), 3);"))
+        results = self.result(self.begin("return batch(create({ ...server, pool: true, maxConnections: 1, maxMessages: 1 }), 3);"))
         self.assertEqual(["accepted" in result for result in results], [True, True, False])
         self.assertEqual(self.relay.verbs.count("DATA"), 3)
 
     def test_a_pool_outlasts_dropped_logins_also_at_its_start(self):
         self.start_services()
         with self.dropped_logins(1, 2, 3, *range(5, 100, 2)):
-            self.result(self.begin("return batch(create({ ...server, pool: true, maxConnections: 1 }), 4);"))
+            self.result(self.begin("return batch(create({ ...server, pool: true, maxConnections: 1, maxMessages: 1 }), 4);"))
         self.assertEqual((self.arrived(), self.relay.most), (addresses(4), 1))
+
+    def test_a_pool_logs_in_once_also_after_refusals_and_sends_the_same(self):
+        self.relay.refuse = lambda to: "550 5.1.1 unknown" if to.startswith("bad") else None
+        self.relay.refuse_text = lambda to: "554 5.7.1 spam" if to == ["spam@example.org"] else None
+        self.start_services()
+        body = """
+            const mailer = create({ ...server, pool: true });
+            const results = [await batch(mailer, 8), await send(mailer, 'bad@example.org'), await send(mailer, 'spam@example.org'),
+                await send(mailer, 'bad@example.org, good@example.org'),
+                await send(mailer, 'a@example.org', { attachments: [{ path: 'missing' }] })];
+            mailer.close();
+            return results;"""
+        ours = self.result(self.begin(body)), self.take_mail()
+        self.assertEqual((len(ours[1]), self.relay.verbs.count("AUTH")), (9, 1))
+        self.assertEqual(ours, (self.result(self.begin(body, is_ours=False)), self.take_mail()))
+
+    def test_a_stream_survives_a_connection_that_takes_no_more_mail(self):
+        self.relay.per_session = 1
+        self.start_services()
+        self.result(self.begin("""
+            const mailer = create({ ...server, pool: true });
+            await send(mailer);
+            return send(mailer, '1@example.org', { text: require('node:stream').Readable.from([Buffer.from('Streamed.')]) });"""))
+        self.assertEqual(self.arrived(), addresses(2))
+        self.assertIn(b"Streamed.", self.relay.mails[1].text)
+
+    def test_a_used_connection_repeats_no_content(self):
+        def text(dialogue):
+            content = read(dialogue)
+            if dialogue.session.messages:
+                raise ConnectionResetError
+            return content
+
+        read = Dialogue.text
+        self.enterContext(mock.patch.object(Dialogue, "text", text))
+        self.start_services()
+        results = self.result(self.begin("return batch(create({ ...server, pool: true }), 3);"))
+        self.assertEqual((["accepted" in result for result in results], self.relay.verbs.count("DATA")), ([True, False, True], 3))
 
     def test_a_hang_up_before_the_greeting_waits_for_no_timer(self):
         self.start_services()
@@ -246,7 +284,7 @@ class Faults(Case):
         with self.dropped_logins(2, 3):
             dialed = self.result(self.begin(f"""
                 dns.answer = {[OTHER, RELAY]};
-                await batch(byName({{ pool: true, maxConnections: 1, connectionTimeout: 3600000 }}), 3);
+                await batch(byName({{ pool: true, maxConnections: 1, maxMessages: 1, connectionTimeout: 3600000 }}), 3);
                 await send(byName(), '3@example.org');
                 return dialed;"""))
         self.assertEqual((self.arrived(), dialed), (addresses(4), [OTHER] + [RELAY] * 6))
@@ -287,6 +325,88 @@ class Faults(Case):
         self.relay.passwords = {}
         self.assertEqual(self.result(self.begin("return (await send(create({ ...server, pool: true }))).code;")), "EAUTH")
         self.assertEqual(self.relay.verbs.count("AUTH"), 1)
+
+
+class Reuse(Case):
+    """The clock of these programs stands still, so no connection ends because of its age."""
+
+    def begin(self, body, is_ours=True):
+        return super().begin("""
+            let late = 0;
+            performance.now = () => late;
+            const sleep = require('node:timers/promises').setTimeout, { Slots } = require('slotshare');
+            const pool = create({ ...server, pool: true }), others = new Slots(path);
+            const take = async (wait) => (await others.acquire({ host: server.host, wait })).slot;""" + body, is_ours)
+
+    def logins(self):
+        return self.relay.verbs.count("AUTH")
+
+    def test_an_idle_connection_stays_and_the_program_exits(self):
+        self.start_services()
+        self.result(self.begin("await send(pool); await sleep(350); return send(pool, '1@example.org');"))
+        self.assertEqual((self.arrived(), self.logins()), (addresses(2), 1))
+
+    def test_it_gives_way_to_a_waiter_and_to_a_client_that_never_waits(self):
+        self.start_services()
+        self.result(self.begin("""
+            await send(pool);
+            await (await take(600)).give();
+            late += 1000;
+            await send(pool, '1@example.org');
+            let slot;
+            while (!(slot = await take(0))) await sleep(50);
+            await slot.give();
+            return send(pool, '2@example.org');"""))
+        self.assertEqual((self.arrived(), self.relay.most), (addresses(3), 1))
+
+    def test_one_waiter_costs_one_connection(self):
+        self.start_services("connections = 3")
+        self.relay.flowing.clear()
+        program = self.begin("await batch(pool, 3); const slot = await take(600); await batch(pool, 4); return slot.give().then(() => 0);")
+        wait_for("three messages are under way", lambda: len(self.relay.ledger.messages) == 3)
+        self.relay.flowing.set()
+        self.result(program)
+        self.assertEqual((len(self.arrived()), self.logins()), (7, 3))
+
+    def test_after_its_turn_a_newsletter_lets_all_waiters_pass(self):
+        self.start_services()
+        order = self.result(self.begin("""
+            const order = [];
+            let isOver = false;
+            await send(pool);
+            const news = Promise.all([1, 2].map(async () => { while (!isOver) await send(pool).then(() => order.push('n')); }));
+            const resets = [1, 2, 3].map(() => take(600).then((slot) => (order.push('r'), slot.give())));
+            while (await others.ask(`waiters host=${server.host}`) !== 'ok 3') await sleep(1);
+            late += 10000;
+            await Promise.all(resets);
+            isOver = true;
+            await news;
+            others.close();
+            return order.join('');"""))
+        self.assertRegex(order, "^n*rrrn+$")
+        self.assertEqual(self.logins(), 2)
+
+    def test_each_message_counts_once_and_only_after_its_login(self):
+        self.start_services("message_rate = 3/h")
+        with self.dropped_logins(1):
+            results = self.result(self.begin("""
+                const mailer = create({ ...server, pool: true, maxConnections: 1 });
+                return batch(mailer, 4);"""))
+        self.assertEqual(([each.get("code") for each in results], self.logins()), ([None] * 3 + ["ESLOTSHARE"], 2))
+
+    def test_with_an_earlier_service_no_connection_is_reused(self):
+        self.start_services()
+        self.result(self.begin("""
+            const { exchange } = Slots.prototype;
+            Slots.prototype.exchange = function (line) { return exchange.call(this, line.replace(/^(keep|waiters)/, 'unknown')); };
+            return batch(pool, 3);"""))
+        self.assertEqual((self.arrived(), self.logins(), self.relay.most), (addresses(3), 3, 1))
+
+    @unittest.skipUnless("--long" in sys.argv, "needs --long")
+    def test_a_message_waits_for_a_slow_rate_in_its_connection(self):
+        self.start_services("connections = 1\nmessage_rate = 1/6s")
+        self.result(self.begin("return batch(pool, 2);"))
+        self.assertEqual((self.arrived(), self.logins()), (addresses(2), 1))
 
 
 class Waiting(Case):

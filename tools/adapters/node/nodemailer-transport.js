@@ -2,9 +2,10 @@
 'use strict';
 /*
  * slotshare/nodemailer. A message first waits for its slot, and only then goes to nodemailer's own SMTP transport, so no timeout of
- * nodemailer runs meanwhile. Each message has its own connection, which is opened here, so that it can be ended with its slot.
+ * nodemailer runs meanwhile. Its connection is opened here, so that it can be ended with its slot. With `pool`, that connection carries
+ * further messages (nodemailer-pool.js).
  *
- * nodemailer keeps addresses, and its pool keeps connections, so it meets a relay's faults far less often. To make up for that, we
+ * nodemailer keeps addresses, and its pool never gives up a connection, so it meets a relay's faults less often. To make up for that, we
  * remember which addresses fail, and repeat a failed opening. A message that nodemailer has begun to read is never repeated.
  *
  * This file is not named nodemailer.js, because that would hide nodemailer from programs with this directory in NODE_PATH.
@@ -15,13 +16,14 @@ const net = require('node:net');
 const { setTimeout: sleep } = require('node:timers/promises');
 const tls = require('node:tls');
 const { callbackify, promisify } = require('node:util');
+const { Link, Pool } = require('./nodemailer-pool');
 const { Slots } = require('./slotshare');
 /** @import { Mail, NodemailerError, SMTPPoolOptions as Options } from 'nodemailer' */
 /** @import SMTPTransport from 'nodemailer/lib/smtp-transport' */
 
 const MAX_CONNECTIONS = 10;
 const WAIT_MAX_S = 600; // of one request
-const RETRY_MS = 1000, CLOSE_MS = 2000, REPLY_MAX = 1000;
+const RETRY_MS = 1000, REPLY_MAX = 1000;
 const REPEAT_MS = 90000; // after the last success, because a pool's open connections would outlast a relay that refuses new ones
 const PAUSE_MIN_MS = 50; // before a repetition, as in nodemailer's pool
 const TRIES_MAX = 20; // ends a message that always fails while others succeed
@@ -37,12 +39,12 @@ function refuse(/** @type {string} */ option) {
     throw failure(`remove the option "${option}": this transport connects by itself, under the limits of slotshare.ini`, 'ECONFIG');
 }
 
-/** @returns {typeof import('nodemailer')} */
-function loadNodemailer() {
+/** @param {string} name of nodemailer, or of one of its modules */
+function load(name) {
     try {
-        return require('nodemailer');
+        return require(name);
     } catch { // npm installs a directory as a link, from whose target the program's packages are out of sight
-        return require(require.resolve('nodemailer', { paths: [require.main?.path ?? process.argv[1] ?? '.', '.'] }));
+        return require(require.resolve(name, { paths: [require.main?.path ?? process.argv[1] ?? '.', '.'] }));
     }
 }
 
@@ -129,14 +131,6 @@ async function connectTo(address, options, timeoutMs, silenceMs) {
     return { connection: socket.setKeepAlive(true).setNoDelay(), secured: secure };
 }
 
-/** The receiver counts a connection until it has closed its side, too. @param {net.Socket} [socket] */
-async function awaitClose(socket) {
-    if (!socket || socket.destroyed) return;
-    const timer = setTimeout(() => socket.destroy(), CLOSE_MS);
-    await once(socket, 'close').catch(ignore);
-    clearTimeout(timer);
-}
-
 /** Fail if the relay hangs up before its greeting. nodemailer 6 and 7 say so only after a second, for which the slot would be idle.
  * If nodemailer has an error ready, that comes first. @param {net.Socket} socket @returns {Promise<never>} */
 const earlyHangUp = (socket) => new Promise((_, reject) => socket.once('close', () => {
@@ -147,14 +141,19 @@ const earlyHangUp = (socket) => new Promise((_, reject) => socket.once('close', 
 const isHangUp = ({ code = 'ECONNECTION', response }) => code === 'ECONNECTION' && !response;
 
 /**
- * What a connection is opened for: a message, or verify(). `hasBegun` says that nodemailer has read from the message.
+ * What needs a connection: a message, or verify(). `hasBegun` says that it cannot be repeated.
+ * `talk` gets a route if the link is new, and returns null if the message needs another link.
  * @template T
- * @typedef {{ talk: (smtp: SMTPTransport) => Promise<T>, recipients?: number, signal?: AbortSignal, hasBegun?: boolean }} Job
+ * @typedef {{ talk: (link: Link, route?: Route) => Promise<T | null>, recipients?: number, signal?: AbortSignal, isPooled?: boolean,
+ *             hasBegun?: boolean }} Job
  */
+/** @typedef {Awaited<ReturnType<Relay['connect']>>} Route */
+/** @typedef {Parameters<SMTPTransport['send']>[0]} Mailing */
 
 /** @type {typeof import('./nodemailer-transport').slotshareTransport} */
 function slotshareTransport(given, { binding, sender, domain, wait = 600, path } = {}) {
-    const nodemailer = loadNodemailer();
+    /** @type {typeof import('nodemailer')} */
+    const nodemailer = load('nodemailer');
     const plain = nodemailer.createTransport(given); // resolves a URL or a service
     /** @type {Options} */
     const options = { .../** @type {SMTPTransport} */ (plain.transporter).options, url: undefined, service: undefined };
@@ -165,7 +164,9 @@ function slotshareTransport(given, { binding, sender, domain, wait = 600, path }
     }
 
     const smtp = /** @type {SMTPTransport} */ (nodemailer.createTransport({ ...options, pool: false }).transporter).removeAllListeners();
+    const SMTPConnection = options.pool && load('nodemailer/lib/smtp-connection');
     const slots = new Slots(path);
+    const pool = new Pool({ maxMessages: Number(options.maxMessages), waitMs: wait * 1000, countWaiters });
     const relay = Relay.of({ ...options, host });
     let movedAt = 0, hasWarned = false; // movedAt: when this transport has last got or released a slot
     let workedAt = -Infinity, failingSince = Infinity; // the last opening that has worked, and the first failed one after it
@@ -176,22 +177,25 @@ function slotshareTransport(given, { binding, sender, domain, wait = 600, path }
     const waiters = [];
     const announceIdle = () => options.pool && setImmediate(() => places > 0 && smtp.emit('idle'));
 
-    /** Return a slot, or null on a host without limits. @param {number} since @param {number} [recipients] @param {AbortSignal} [signal] */
-    async function acquire(since, recipients, signal) {
+    /** Return a new link. A pool's message is counted after its login, unless it has had to wait for a rate limit.
+     * @param {Job<unknown>} job @param {number} since @param {boolean} mayWait otherwise return null if no slot is free */
+    async function acquire({ recipients, signal, isPooled }, since, mayWait) {
         const leftMs = () => Math.max(since, movedAt) + wait * 1000 - performance.now();
         for (;;) {
             signal?.throwIfAborted();
-            const request = { binding, sender, domain, host, recipients, wait: Math.min(Math.ceil(leftMs() / 1000), WAIT_MAX_S) };
-            const answer = await slots.acquire(request).catch((error) => error.missing ? null : {
+            const waitS = mayWait ? Math.min(Math.ceil(leftMs() / 1000), WAIT_MAX_S) : 0;
+            const request = { binding, sender, domain, host, recipients, wait: waitS };
+            const answer = await (isPooled ? slots.attempt(request) : slots.acquire(request)).catch((error) => error.missing ? null : {
                 slot: null, retryMs: 0, reason: `does slotshare-socket run, and is this user in the group slotshare? (${error.message})`,
             });
-            if (!answer) return null;
+            if (!answer) return new Link({ slot: null });
             const { slot, reason, retryMs = 0 } = answer;
             if (slot) {
                 [movedAt, hasWarned] = [performance.now(), false];
-                return slot;
+                return new Link(answer);
             }
 
+            if (!mayWait) return null;
             if (retryMs >= leftMs() || (reason && retryMs === TOO_MANY_RECIPIENTS)) {
                 throw failure(reason || `a limit delays mail to ${host} for more than ${wait} s: see "slotshare status"`);
             }
@@ -201,40 +205,76 @@ function slotshareTransport(given, { binding, sender, domain, wait = 600, path }
         }
     }
 
-    /** Return nodemailer's transport, bound to one connection. @param {Awaited<ReturnType<typeof connectTo>>} socket */
-    function transportOver(socket) {
-        const oauth2 = options.pool && smtp.auth && smtp.auth.oauth2; // a pool also takes a callback that was set after its creation
-        if (oauth2) oauth2.provisionCallback = smtp.mailer?.get('oauth2_provision_cb') || oauth2.provisionCallback;
-        /** @type {SMTPTransport['getSocket']} */
-        const getSocket = (_, done) => done(null, socket);
-        return Object.assign(Object.create(smtp), { getSocket }); // shares the token of OAuth2
+    /** See Pool. */
+    async function countWaiters() {
+        const own = new Slots(path); // an open one would keep the process alive
+        const names = Reflect.get(own, 'words').call(own, { binding, sender, domain, host });
+        return own.ask(`waiters ${names}`).then((answer) => Number(answer.split(' ')[1]) || 0, (error) => error.missing ? null : 0)
+            .finally(() => own.close());
     }
 
-    /** Use one slot. Return a failed opening that may be repeated, and throw any other failure.
+    function currentAuth() {
+        const oauth2 = options.pool && smtp.auth && smtp.auth.oauth2; // a pool also takes a callback that was set after its creation
+        if (oauth2) oauth2.provisionCallback = smtp.mailer?.get('oauth2_provision_cb') || oauth2.provisionCallback;
+        return smtp.auth;
+    }
+
+    /** Use nodemailer's transport, bound to one connection.
+     * @template T @param {Route} route @param {(own: SMTPTransport) => Promise<T>} use */
+    function withTransport({ socket }, use) {
+        /** @type {SMTPTransport['getSocket']} */
+        const getSocket = (_, done) => done(null, socket);
+        const own = Object.assign(Object.create(smtp), { getSocket, auth: currentAuth() }); // shares the token of OAuth2
+        return Promise.race([earlyHangUp(socket.connection), use(own)]);
+    }
+
+    /** @param {Link} link @param {Route | undefined} route @param {Mailing} mail @param {Job<unknown>} job */
+    async function sendPooled(link, route, mail, job) {
+        if (route) {
+            await link.logIn(new SMTPConnection({ ...options, ...route.socket }), currentAuth(), options.forceAuth);
+            if (await link.count(job.recipients, wait * 1000) > 0) return null;
+        }
+
+        job.signal?.throwIfAborted();
+        job.hasBegun = true;
+        const info = await link.send(mail);
+        job.hasBegun = info !== null;
+        return info;
+    }
+
+    /** Use one link. Return a failed opening that may be repeated, or null if the link could not take the message. Throw any other failure.
      * @template T @param {Job<T>} job @param {number} since
-     * @returns {Promise<{ result: T } | { error: NodemailerError, peer?: Address }>} */
+     * @returns {Promise<{ result: T } | { error: NodemailerError, peer?: Address } | null>} */
     async function attempt(job, since) {
-        const slot = await acquire(since, job.recipients, job.signal);
-        let peer, socket;
+        const request = { ...job, acquire: (/** @type {boolean} */ mayWait) => acquire(job, since, mayWait) };
+        const link = /** @type {Link} */ (await (job.isPooled ? pool.take(request) : request.acquire(true)));
+        const { slot } = link, abort = () => link.client?.close();
+        let route;
+        job.signal?.addEventListener('abort', abort);
         try {
             job.signal?.throwIfAborted();
-            ({ peer, socket } = await relay.connect({ ...options, host }));
-            slot?.tie(socket.connection).catch(ignore);
-            return { result: await Promise.race([earlyHangUp(socket.connection), job.talk(transportOver(socket))]) };
+            if (!link.socket) {
+                route = await relay.connect({ ...options, host });
+                link.socket = route.socket.connection;
+                slot?.tie(link.socket).catch(ignore);
+            }
+            const result = await job.talk(link, route);
+            return result === null ? null : { result };
         } catch (thrown) {
             if (job.signal?.aborted) throw thrown;
             const error = /** @type {NodemailerError} */ (thrown);
             if (error.response) await slot?.report(error.response.slice(0, REPLY_MAX), domain ? undefined : host).catch(ignore);
             if (job.hasBegun) throw error;
 
-            if (peer) peer.failures++;
+            if (route) route.peer.failures++;
             if (Number(error.responseCode) >= 500) throw error;
             failingSince = Math.min(failingSince, performance.now());
-            return { error, peer };
+            return { error, peer: route?.peer };
         } finally {
-            if (peer && job.hasBegun) [peer.failures, workedAt, failingSince] = [0, performance.now(), Infinity];
-            await awaitClose(socket?.connection);
-            await slot?.give().catch(ignore);
+            job.signal?.removeEventListener('abort', abort);
+            if (route && job.hasBegun) route.peer.failures = 0;
+            if (job.hasBegun) [workedAt, failingSince] = [performance.now(), Infinity];
+            await (job.isPooled ? pool.give(link) : link.close());
             if (slot) movedAt = performance.now();
         }
     }
@@ -251,9 +291,11 @@ function slotshareTransport(given, { binding, sender, domain, wait = 600, path }
         const tried = new Set();
         for (let tries = 1; ; tries++) {
             const outcome = await attempt(job, since);
+            if (!outcome && tries < TRIES_MAX) continue;
+            if (!outcome) throw failure(`${tries} connections to ${host} have ended before this message could leave: see "slotshare status"`);
             if ('result' in outcome) return outcome.result;
             const { error, peer } = outcome;
-            if (tries === TRIES_MAX) throw error;
+            if (tries >= TRIES_MAX) throw error;
 
             tried.add(peer?.address);
             if (peer && !tried.has(relay.ranked()[0].address)) continue;
@@ -278,7 +320,7 @@ function slotshareTransport(given, { binding, sender, domain, wait = 600, path }
         }
     }
 
-    /** @param {Parameters<SMTPTransport['send']>[0]} mail @returns {Promise<SMTPTransport.SentMessageInfo | undefined>} */
+    /** @param {Mailing} mail @returns {Promise<SMTPTransport.SentMessageInfo | undefined>} */
     const send = (mail) => new Promise((resolve, reject) => {
         const signal = smtp.supportsAbortSignal ? mail.data.signal ?? undefined : undefined;
         const abort = () => smtp.send(mail, reject); // makes nodemailer's own error, and no connection
@@ -290,18 +332,21 @@ function slotshareTransport(given, { binding, sender, domain, wait = 600, path }
             job.hasBegun = true;
             return mail.message;
         } } });
+        const recipients = mail.message.getEnvelope().to.length || undefined;
         /** @type {Job<SMTPTransport.SentMessageInfo | undefined>} */
         const job = {
-            recipients: mail.message.getEnvelope().to.length || undefined,
+            recipients,
             signal,
-            talk(own) {
+            isPooled: Boolean(options.pool && recipients && !Reflect.get(mail.data, 'auth')), // its own login needs its own connection
+            talk(link, route) {
+                if (job.isPooled) return sendPooled(link, route, mail, job);
                 detach();
-                return promisify(own.send).call(own, watched);
+                return withTransport(/** @type {Route} */ (route), (own) => promisify(own.send).call(own, watched));
             },
         };
         withSlot(job).then(resolve, reject).finally(detach);
     });
-    const verify = () => withSlot({ talk: (own) => own.verify() });
+    const verify = () => withSlot({ talk: (_, route) => withTransport(/** @type {Route} */ (route), (own) => own.verify()) });
 
     announceIdle();
     return {
@@ -310,7 +355,10 @@ function slotshareTransport(given, { binding, sender, domain, wait = 600, path }
         supportsAbortSignal: true,
         send: callbackify(send),
         verify: (done) => done ? callbackify(verify)(done) : verify(),
-        close: () => smtp.close(),
+        close() {
+            pool.close();
+            smtp.close();
+        },
         isIdle: () => Boolean(options.pool) && places > 0,
         on: smtp.on.bind(smtp),
         // createTransport() takes no options beside a transport, so dkim, disableFileAccess and their like would be lost.
