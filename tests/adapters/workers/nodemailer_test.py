@@ -394,6 +394,16 @@ class Reuse(Case):
                 return batch(mailer, 4);"""))
         self.assertEqual(([each.get("code") for each in results], self.logins()), ([None] * 3 + ["ESLOTSHARE"], 2))
 
+    def test_a_new_connection_counts_after_its_login_also_if_a_rate_per_second_is_exhausted(self):
+        self.start_services("message_rate = 1/s")
+        verbs = self.result(self.begin("""
+            const verbs = [], { exchange } = Slots.prototype, mailer = create({ ...server, pool: true, maxConnections: 1, maxMessages: 1 });
+            await send(mailer);
+            Slots.prototype.exchange = function (line) { return verbs.push(line.split(' ')[0]), exchange.call(this, line); };
+            await send(mailer, '1@example.org');
+            return verbs;"""))
+        self.assertEqual((self.arrived(), verbs[-3:]), (addresses(2), ["tie", "send", "give"]))
+
     def test_with_an_earlier_service_no_connection_is_reused(self):
         self.start_services()
         self.result(self.begin("""

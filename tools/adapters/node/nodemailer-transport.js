@@ -29,6 +29,7 @@ const PAUSE_MIN_MS = 50; // before a repetition, as in nodemailer's pool
 const TRIES_MAX = 20; // ends a message that always fails while others succeed
 const DNS_TTL_MS = 300000, CONNECTION_TIMEOUT_MS = 120000; // the defaults of nodemailer
 const SILENCE_MS = 5000; // Linux sends three SYNs in this time; then the next address is a better bet
+const SOON_MS = 3000; // an exhausted rate per second has room by then
 const TOO_MANY_RECIPIENTS = 60000; // as retryMs, with a reason
 const UNSUPPORTED = ['proxy', 'getSocket', 'socket', 'connection', 'rateLimit', 'sendmail', 'SES', 'jsonTransport', 'streamTransport'];
 
@@ -145,7 +146,7 @@ const isHangUp = ({ code = 'ECONNECTION', response }) => code === 'ECONNECTION' 
  * `talk` gets a route if the link is new, and returns null if the message needs another link.
  * @template T
  * @typedef {{ talk: (link: Link, route?: Route) => Promise<T | null>, recipients?: number, signal?: AbortSignal, isPooled?: boolean,
- *             hasBegun?: boolean }} Job
+ *             countsAfterLogin?: boolean, hasBegun?: boolean }} Job
  */
 /** @typedef {Awaited<ReturnType<Relay['connect']>>} Route */
 /** @typedef {Parameters<SMTPTransport['send']>[0]} Mailing */
@@ -177,15 +178,28 @@ function slotshareTransport(given, { binding, sender, domain, wait = 600, path }
     const waiters = [];
     const announceIdle = () => options.pool && setImmediate(() => places > 0 && smtp.emit('idle'));
 
-    /** Return a new link. A pool's message is counted after its login, unless it has had to wait for a rate limit.
+    /** @param {import('./slotshare').Request} request */
+    const askAndCount = async (request) => ({ ...await slots.acquire(request), counted: 'with the slot' });
+
+    /** A request that waits for a rate limit counts its message, which arrives a login later. So a pool waits only for the slot, and
+     * counts after the login, unless the connection would wait for long. @param {import('./slotshare').Request} request */
+    async function askForPool(request) {
+        const answer = await slots.attempt({ ...request, wait: 0 });
+        if (answer.slot || request.wait === 0) return answer;
+
+        const hasRoomSoon = !answer.reason && !answer.closed && (answer.retryMs ?? 0) <= SOON_MS;
+        return hasRoomSoon ? slots.acquire({ ...request, recipients: undefined }) : askAndCount(request);
+    }
+
+    /** Return a new link.
      * @param {Job<unknown>} job @param {number} since @param {boolean} mayWait otherwise return null if no slot is free */
-    async function acquire({ recipients, signal, isPooled }, since, mayWait) {
+    async function acquire({ recipients, signal, countsAfterLogin }, since, mayWait) {
         const leftMs = () => Math.max(since, movedAt) + wait * 1000 - performance.now();
         for (;;) {
             signal?.throwIfAborted();
             const waitS = mayWait ? Math.min(Math.ceil(leftMs() / 1000), WAIT_MAX_S) : 0;
             const request = { binding, sender, domain, host, recipients, wait: waitS };
-            const answer = await (isPooled ? slots.attempt(request) : slots.acquire(request)).catch((error) => error.missing ? null : {
+            const answer = await (countsAfterLogin ? askForPool(request) : askAndCount(request)).catch((error) => error.missing ? null : {
                 slot: null, retryMs: 0, reason: `does slotshare-socket run, and is this user in the group slotshare? (${error.message})`,
             });
             if (!answer) return new Link({ slot: null });
@@ -232,7 +246,10 @@ function slotshareTransport(given, { binding, sender, domain, wait = 600, path }
     async function sendPooled(link, route, mail, job) {
         if (route) {
             await link.logIn(new SMTPConnection({ ...options, ...route.socket }), currentAuth(), options.forceAuth);
-            if (await link.count(job.recipients, wait * 1000) > 0) return null;
+            if (await link.count(job.recipients, wait * 1000) > 0) {
+                job.countsAfterLogin = false; // next time, it waits in the service's queue, which cannot cost another login
+                return null;
+            }
         }
 
         job.signal?.throwIfAborted();
@@ -333,13 +350,15 @@ function slotshareTransport(given, { binding, sender, domain, wait = 600, path }
             return mail.message;
         } } });
         const recipients = mail.message.getEnvelope().to.length || undefined;
+        const isPooled = Boolean(options.pool && recipients && !Reflect.get(mail.data, 'auth')); // its own login needs its own connection
         /** @type {Job<SMTPTransport.SentMessageInfo | undefined>} */
         const job = {
             recipients,
             signal,
-            isPooled: Boolean(options.pool && recipients && !Reflect.get(mail.data, 'auth')), // its own login needs its own connection
+            isPooled,
+            countsAfterLogin: isPooled,
             talk(link, route) {
-                if (job.isPooled) return sendPooled(link, route, mail, job);
+                if (isPooled) return sendPooled(link, route, mail, job);
                 detach();
                 return withTransport(/** @type {Route} */ (route), (own) => promisify(own.send).call(own, watched));
             },
