@@ -178,6 +178,7 @@ class Backend(Case):
 
     def test_no_connection_stays_where_no_thread_can_watch_it(self):
         for obstacle in (mock.patch.dict(sys.modules, uwsgi=types.SimpleNamespace(has_threads=0)),
+                         mock.patch("slotshare.django._library", None),
                          mock.patch("slotshare.django.threading", Thread=mock.Mock(side_effect=RuntimeError))):
             with obstacle, mail.get_connection() as backend:
                 self.take_the_slot().quit()

@@ -24,7 +24,7 @@ from django.core.mail import EmailMessage
 from django.core.mail.backends import smtp
 
 from . import CLOSE_S
-from .smtp import _IDLE_CHECK_S, SMTP, SMTP_SSL, Held
+from .smtp import _IDLE_CHECK_S, SMTP, SMTP_SSL, Held, _library
 
 __all__ = ["EmailBackend"]
 
@@ -40,9 +40,11 @@ class _NeedsOpening(Exception):
     """A kept connection has ended before the message. A subclass has logged in by hand, so only its open() can make another one."""
 
 
-def _threads_run_between_calls() -> bool:
-    """Without enable-threads, a worker of uWSGI keeps Python's global lock while it waits for a request."""
-    return "uwsgi" not in sys.modules or bool(getattr(sys.modules["uwsgi"], "has_threads", False))
+def _can_give_way_between_calls() -> bool:
+    """Without enable-threads, a worker of uWSGI keeps Python's global lock while it waits for a request. And with an earlier library,
+    idle() overlooks the callers that do not wait."""
+    threads_run = "uwsgi" not in sys.modules or bool(getattr(sys.modules["uwsgi"], "has_threads", False))
+    return threads_run and hasattr(_library, "slotshare_private_idle_slot_is_wanted")
 
 
 @contextlib.contextmanager
@@ -88,7 +90,7 @@ class _Client(SMTP):
         if not self.sock or self._is_watched:
             return
 
-        if _threads_run_between_calls():
+        if _can_give_way_between_calls():
             with contextlib.suppress(RuntimeError):  # no thread can start, as at the exit
                 threading.Thread(target=self._watch, args=(backend, lock), name="slotshare", daemon=True).start()
                 self._is_watched = True
