@@ -41,6 +41,12 @@ static inline bool has_reported(const struct account_entry *entry) {
     return entry->limit >= 0;
 }
 
+/** Rule 42: return true if the account assumes a share for the member that no grant has named, and
+ * that the member may be unable to use so far. Until it has reported, its `cap` is 0. */
+static inline bool awaits_explicit_grant(const struct account_entry *entry) {
+    return entry->grant == 0 && entry->cap < entry->share;
+}
+
 static inline bool is_rate_limit(const struct account *account) {
     return local_window_ms(account->counter) != 0;
 }
