@@ -281,6 +281,8 @@ const struct mutant mutants[] = {
      20},
     {MUTANT_RATE_RESERVE_RISES, "43", "a commit raises the reserve of a member without a session",
      "reserve-rises", 20},
+    {MUTANT_NEW_NODE_AWAITED, "43", "a commit waits for the admission of a new node", "new-filled",
+     20},
     {WORLD_RATE_LOWER, "43", "shares stay above the new homes", "rates", 2000},
     {MUTANT_RATE_LEFT, "44", "starts of a member end when it is removed", "rate-left", 20},
     {MUTANT_RATE_VACANT, "44", "vacant parts are dealt to others", "rate-left", 20},
