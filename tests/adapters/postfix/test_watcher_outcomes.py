@@ -146,6 +146,22 @@ class OutcomeTest(test_watcher.WatcherCase):
             self.attempt(5, reply, "ann")
         self.assertEqual((self.in_use("limit:ann,recipients"), self.counter("limit:short,recipients")["takes"]), (1 + 5, 2 + 3))
 
+    def test_mail_that_a_receiver_and_then_slotshare_have_deferred_waits_once(self):
+        """Postfix can keep the receiver's reason, so the listing does not show who has deferred it last."""
+        def waiting():
+            report = self.outcomes([0, 1, 0, 0])
+            return [(row.get("queued", 0), row.get("retrying", 0)) for row in report["limits"] if "sender:ann" in row["name"]]
+
+        self.begin_for_ann("count_per = sender\nrecipient_rate = 6/d\n")
+        self.list_queue([("A1", f"host {MX} said: {LATER}")])
+        self.attempt(1, LATER, "ann")
+        eventually("it waits for the receiver", lambda: waiting() == [(0, 1)])
+        self.assertEqual(self.call(SLOTSHARE, "override", "set", "0", "--sender", "ann", "--for", "1d")[0], 0)
+        client = self.job(name="A1 0 1 1 ann")
+        self.assertEqual([client.recv(9), client.recv(9), self.connect(client)[0], client.recv(999)[:1]], [b"s", b"y", "s", b"d"])
+        client.send(b"done")
+        self.assertEqual(eventually("it waits for the limit", lambda: [row for row in waiting() if row[0] == 1]), [(1, 0)])
+
     def test_unequal_parts_of_a_deferred_message_count_each_recipient_once(self):
         """The quota has room for 12."""
         self.begin_for_ann("recipient_rate = 13/d\nmessage_rate = 4/d\n")

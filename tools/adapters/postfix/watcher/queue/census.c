@@ -309,6 +309,8 @@ static struct mail_class *learn_route_once_per_listing(const struct deferral *de
 }
 
 void census_note_deferral(const struct deferral *deferral) {
+    census_forget_retry(deferral->queue_id);
+
     struct mail_class *class = learn_route_once_per_listing(deferral);
     if (class == NULL) {
         return;

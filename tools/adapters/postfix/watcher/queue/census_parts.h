@@ -45,5 +45,8 @@ const struct known_class *census_guess_class(uint64_t sender, uint64_t domain);
 /** Call this for each message of a listing. */
 void census_note_listed_retry(const struct listed_message *message);
 
+/** Call this for a message that slotshare has deferred since, and that is counted as such. */
+void census_forget_retry(const char *queue_id);
+
 /** Add the retries to their classes, and forget those that the listing has not shown. */
 void census_count_retries(int64_t listed_at);

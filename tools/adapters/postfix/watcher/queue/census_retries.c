@@ -37,6 +37,13 @@ void census_note_listed_retry(const struct listed_message *message) {
     }
 }
 
+void census_forget_retry(const char *queue_id) {
+    struct retry *retry = table_find(&retries, table_key(0, queue_id));
+    if (retry != NULL) {
+        table_delete(&retries, retry);
+    }
+}
+
 void census_count_retries(int64_t listed_at) {
     TABLE_FOREACH(struct retry, retry, &retries) {
         struct mail_class *class = census_find_class(retry->class_key);
