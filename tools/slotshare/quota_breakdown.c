@@ -38,7 +38,8 @@ void quota_write_set_used_command(FILE *out, const struct bridge_client *client,
     suggested_command_write_segment(out, client->name, client->directory);
 }
 
-/* 'quota set-used' helps against each reason except a reserve, which it does not free. */
+/* 'quota set-used' helps against each reason except a reserve, which it does not free. It needs a
+ * coordinator. */
 static bool set_used_would_help(const json_t *quota) {
     bool helps = false;
     size_t i;
@@ -48,7 +49,7 @@ static bool set_used_would_help(const json_t *quota) {
             helps = true;
         }
     }
-    return helps && field_is_true(quota, "stored");
+    return helps && field_is_true(quota, "stored") && !field_is_true(quota, "lacks_coordinator");
 }
 
 void quota_add_suggested_command(const struct bridge_client *client, json_t *quota) {

@@ -16,6 +16,7 @@
 #include <string.h>
 
 #include "bridge/daemon/admin/reply.h"
+#include "bridge/daemon/base/members.h"
 #include "bridge/daemon/status/health_quota.h"
 
 enum {
@@ -245,13 +246,14 @@ json_t *quota_breakdown(struct daemon *daemon, const char *counter) {
     const json_int_t set_aside =
         json_array_size(breakdown.reasons) > reasons_for_assumed ? breakdown.rest : 0;
     /* clang-format off */
-    return json_pack("{s:o, s:i, s:I, s:I, s:I, s:b, s:o}",
+    return json_pack("{s:o, s:i, s:I, s:I, s:I, s:b, s:b, s:o}",
         "counter", text_to_json_string(breakdown.match.counter),
         "limit", breakdown.match.limit,
         "sent", (json_int_t)(breakdown.counted - breakdown.assumed),
         "assumed", (json_int_t)breakdown.assumed,
         "set_aside", set_aside,
         "stored", breakdown.match.seconds > CONF_SECONDS_STORED,
+        "lacks_coordinator", is_shared && daemon_coordinator(daemon) == 0,
         "reasons", breakdown.reasons);
     /* clang-format on */
 }

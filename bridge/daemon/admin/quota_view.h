@@ -5,14 +5,15 @@
  * assumed, and what is set aside.
  *
  *     {"counter": "limit:relay,messages", "limit": 600, "sent": 60, "assumed": 13,
- *      "set_aside": 200, "stored": true, "reasons": [
+ *      "set_aside": 200, "stored": true, "lacks_coordinator": false, "reasons": [
  *        {"kind": "assumed", "node": "m2", "count": 13, "cause": "boot", "until": 1798400000,
  *         "why": "m2 may have sent them just before a boot"}, ...]}
  *
  * `sent` and `assumed` add up to what the members count. `set_aside` is an upper bound: all that no
  * member in contact counts or may send, if there is a reason for it. Reasons of the kind
  * "set-aside" have no count of their own. `until` is in seconds since 1970, or 0 if there is no
- * end. `stored` says that the limit is a quota, whose usage an operator can state.
+ * end. `stored` says that the limit is a quota, whose usage an operator can state, except
+ * while the cluster `lacks_coordinator`.
  */
 #include <jansson.h>
 

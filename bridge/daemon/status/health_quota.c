@@ -17,6 +17,7 @@
 
 #include "base/macros.h"
 #include "base/time_units.h"
+#include "bridge/daemon/base/members.h"
 #include "bridge/daemon/status/health_quota.h"
 #include "conf/cluster/windows.h"
 
@@ -30,6 +31,11 @@ static const char state_the_usage[] =
 static const char state_or_drop_the_usage[] =
     "to free all senders of a limit, run 'slotshare quota set-used limit:NAME 0' on that host; "
     "if you know how much of a quota is used, state it: slotshare quota set-used COUNTER NUMBER";
+
+/* Without a coordinator, `quota set-used` lets no more mail go, so it is not advised. */
+static const char *advice_if_coordinated(const struct daemon *daemon, const char *advice) {
+    return daemon->conf->clustered && daemon_coordinator(daemon) == 0 ? NULL : advice;
+}
 
 int64_t daemon_quota_expiry_time(uint64_t left_ms) {
     const int64_t end = (int64_t)time(NULL) + (int64_t)(left_ms / 1000);
@@ -65,7 +71,8 @@ static void add_quarantined_quota_problems(const struct daemon *daemon, struct p
         const struct core_quarantine_age *ages = &notes.quarantine_age[i];
         const bool is_unbounded = ages->uncounted < window_ms && ages->bound == 0;
         const struct problem_facts facts = {.kind = "quota-set-aside",
-                                            .advice = state_the_usage,
+                                            .advice =
+                                                advice_if_coordinated(daemon, state_the_usage),
                                             .level = PROBLEM_WARNING,
                                             .node = "",
                                             .about = committed->quarantined[i],
@@ -117,15 +124,16 @@ static void add_assumed_usage_problem(struct daemon *daemon, enum control_cause 
                                      .amount = "what that node may have sent"},
     };
     const bool is_lost_state = cause == CONTROL_CAUSE_STATE;
+    const char *advice =
+        cause == CONTROL_CAUSE_INHERITED ? state_the_usage : state_or_drop_the_usage;
     struct control_counter longest = {.in_use = 0};
     char example[SLOTSHARE_COUNTER_MAX + EXAMPLE_WORDS_SIZE] = "";
     char cost[PROBLEM_PART_MAX + sizeof example];
-    const struct problem_facts facts = {
-        .kind = "quota-assumed",
-        .about = texts[cause].about,
-        .level = is_lost_state ? PROBLEM_WARNING : PROBLEM_NOTE,
-        .cost = cost,
-        .advice = cause == CONTROL_CAUSE_INHERITED ? state_the_usage : state_or_drop_the_usage};
+    const struct problem_facts facts = {.kind = "quota-assumed",
+                                        .about = texts[cause].about,
+                                        .level = is_lost_state ? PROBLEM_WARNING : PROBLEM_NOTE,
+                                        .cost = cost,
+                                        .advice = advice_if_coordinated(daemon, advice)};
 
     uint64_t left_ms = daemon_ms_until(daemon, end > 0 ? (uint64_t)end : 0);
     if (control_find_longest_assumed_usage(daemon->control, cause, &longest)) {
@@ -195,7 +203,8 @@ static bool holds_shares_of_quotas(const struct conf *conf) {
     return conf_member_holds_shares(&conf->member[conf->self]);
 }
 
-/* Rules 38 and 42: after a boot, only a coordinator knows how much of the reserve was lent. */
+/* Rules 38 and 42: after a boot, only a coordinator knows how much of the reserve was lent, and it
+ * can tell only when it knows the usage of all members. Until then, the mail needs its grants. */
 static void add_quota_unknown_after_boot_problem(const struct daemon *daemon,
                                                  struct problem_list *out) {
     const struct conf *committed = daemon->configs.committed.conf;
@@ -211,17 +220,20 @@ static void add_quota_unknown_after_boot_problem(const struct daemon *daemon,
         .advice = "start the other members; or remove them with --dead, and then state how much is "
                   "used: slotshare quota set-used COUNTER NUMBER"};
 
-    const bool has_had_session = daemon->persistent.session_end != 0;
-    if (has_had_session || !holds_shares_of_quotas(committed)) {
+    const uint64_t session_end = daemon->persistent.session_end; /* 0: it has had none */
+    const bool knows_its_loans = session_end != 0 && daemon->persistent.starts_known != 0;
+    if (knows_its_loans || !holds_shares_of_quotas(committed)) {
         return;
     }
-    if (daemon->now < created + 2 * (uint64_t)daemon->timers.session || daemon->now >= end) {
+
+    const uint64_t alone_since = MAX(created, session_end);
+    if (daemon->now < alone_since + 2 * (uint64_t)daemon->timers.session || daemon->now >= end) {
         return;
     }
 
     (void)snprintf(cost, sizeof cost,
-                   "it has had no session since its boot, and may have lent them before, so it "
-                   "sends nothing under quotas until %s at most",
+                   "it may have lent them before its boot, and has no session, so mail under "
+                   "quotas waits until %s at most",
                    format_time_after_ms(end - daemon->now).text);
     problem_add(out, &facts, "its reserves of quotas are set aside");
 }

@@ -102,7 +102,7 @@ void problem_add_no_session(struct problem_list *out, int64_t since) {
         .kind = "no-session",
         .level = PROBLEM_WARNING,
         .since = since,
-        .cost = "it sends mail only slowly",
+        .cost = "it sends mail only slowly, and mail under a quota can wait",
         .advice = "more than half of the hosts must run and reach each other"};
     problem_add(out, &facts, "no session");
 }
