@@ -143,7 +143,8 @@ function quotaNote(quota) {
   return quota?.reasons.length > 0 && make("p", {}, counterLink(quota.counter), `: ${number(quota.sent)} are known to be sent.`,
     quota.assumed > 0 && ` Only assumed: ${number(quota.assumed)}, because ${because("assumed")}.`,
     quota.set_aside > 0 && ` Set aside: up to ${number(quota.set_aside)}, because ${because("set-aside")}.`,
-    quota.stored && quota.reasons.some(reason => reason.cause !== "reserve") && make("span", {}, " If you know how much is used: ",
+    quota.stored && !quota.lacks_coordinator && quota.reasons.some(reason => reason.cause !== "reserve")
+    && make("span", {}, " If you know how much is used: ",
       make("code", {}, `slotshare quota set-used '${quota.counter.replaceAll("'", "'\\''")}' NUMBER`)));
 }
 

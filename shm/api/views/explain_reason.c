@@ -20,7 +20,8 @@
 
 /* Explain why a rate limit admits or refuses a connection. */
 static void describe_rate_limit(const struct segment *segment, const struct slotshare_limit *limit,
-                                const struct decision_facts *facts, char *text, size_t size) {
+                                const struct decision_facts *facts, bool lacks_session, char *text,
+                                size_t size) {
     const int events = (int)facts->events;
     const bool has_room = facts->has_room;
     char subject[48];      /* such as "one more" */
@@ -61,10 +62,16 @@ static void describe_rate_limit(const struct segment *segment, const struct slot
         (void)snprintf(text, size,
                        "this rate limit holds mail for one period after slotshare's start%s",
                        outlook);
+    } else if (lacks_session) {
+        (void)snprintf(text, size,
+                       "this host has no session with the cluster, and others may have used its "
+                       "part of the limit of %d: mail waits until it reaches a coordinator, or "
+                       "until that mail no longer counts",
+                       limit->limit);
     } else if (limit->in_use < limit->share) {
         (void)snprintf(text, size,
-                       "since its last start, this host does not know what others have used of its "
-                       "part: it requests a share");
+                       "this host does not know yet what others have used of its part: it requests "
+                       "a share");
     } else {
         (void)snprintf(text, size,
                        "this host's share of the limit of %d is 0 now (%d used in the cluster "
@@ -126,7 +133,7 @@ void explain_format_reason(const struct segment *segment, const struct slotshare
     } else if (limit->limit == 0) {
         (void)snprintf(text, size, "the limit is 0: closed");
     } else if (limit->seconds != 0) {
-        describe_rate_limit(segment, limit, facts, text, size);
+        describe_rate_limit(segment, limit, facts, is_shared && !out->session, text, size);
     } else if (has_room) {
         (void)snprintf(text, size, "%d of %d in use on this host, so a slot is free%s",
                        limit->in_use, limit->share,

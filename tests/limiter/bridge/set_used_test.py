@@ -215,6 +215,49 @@ class Members(Stating):
             self.state(first, 40)
             self.sends_the_rest(first, 560)
 
+    def test_a_host_that_is_left_alone_before_all_have_returned_says_that_mail_waits(self):
+        with Cluster(EACH + QUOTA) as cluster:
+            first, second, third = self.started(cluster)
+            self.sends(first, 20)
+            for node in cluster.nodes:
+                node.kill()
+            for node in first, second:
+                node.reboot()
+                node.start(found=False)
+            wait_for("sessions", lambda: first.has_session() and second.has_session())
+            self.shows(first, OFFER)
+            second.kill()
+
+            wait_for("the warning", lambda: f"{first.name}: its reserves of quotas" in " ".join(first.ask("status")[1].split()))
+            explanation = " ".join(first.ask("explain", "--host", "mx.example", "--sender", "anna")[1].split())
+            self.assertIn("mail waits until it reaches a coordinator", explanation)
+            for text in explanation, " ".join(first.ask("status")[1].split()):
+                self.assertNotRegex(text, "if you know how much|to free all senders")
+                self.assertIn("mail under quotas waits", text)
+            self.assertFalse(sends_as(first, "anna", 1))
+
+            for node in second, third:  # as the warning advises
+                first.ask("member", "remove", node.name, "--dead", "--wait", "0")
+            wait_for("a session", first.has_session)
+            self.state(first, 20)
+            self.sends_the_rest(first, 580)
+
+    def test_an_overdrawn_quota_stops_no_other_sender_on_a_host_that_is_left_alone(self):
+        with Cluster(EACH, count=2) as cluster:
+            crashed, other = cluster.nodes
+            for node in cluster.nodes:
+                wait_for("mail", lambda node=node: sends_as(node, "news", 100))
+            boot(crashed)
+            for node in cluster.nodes:
+                wait_for("a session", node.has_session)
+            # Unlike an attempt, `explain` asks for no grant.
+            wait_for("the end of the restriction", lambda: json.loads(
+                crashed.ask("explain", "--host", "mx.example", "--sender", "anna", "--json")[1])["would_admit"])
+            other.kill()
+            wait_for("the end of the session", lambda: not crashed.has_session())
+            wait_for("another sender's mail", lambda: sends_as(crashed, "bob", 1))
+            self.assertFalse(sends_as(crashed, "news", 1))
+
     def test_a_member_that_stops_halfway_leaves_too_much_counted(self):
         with Cluster(QUOTA, session="3") as cluster:
             first, second, stopped = self.started(cluster)
