@@ -58,6 +58,7 @@ add_test(NAME sim_opening COMMAND cluster-sim --scenario opening --seeds ${some}
 add_test(NAME sim_patch_day COMMAND cluster-sim --scenario patch-day --seeds ${some})
 add_test(NAME sim_stated COMMAND cluster-sim --scenario stated --seeds ${some})
 if(NOT SLOTSHARE_SANITIZE)
+    add_test(NAME sim_baselines COMMAND cluster-sim --baselines --seeds 5)
     add_test(NAME sim_mutants COMMAND cluster-sim --mutants)
     add_test(NAME sim_stories COMMAND cluster-sim --test-stories)
     slotshare_mutant_programs(cluster-sim-mutants)

@@ -7,11 +7,12 @@ enum { BASELINE_NODES = 8 };
 
 enum sim_policy {
     POLICY_SLOTSHARE,
-    POLICY_SLOTSHARE_EVEN, /**< the same with `reserve = 100` */
-    POLICY_SPLIT,          /**< each node has a fixed part of the limit */
+    POLICY_SLOTSHARE_EVEN,  /**< slotshare with `reserve = 100` */
+    POLICY_SLOTSHARE_UNCUT, /**< slotshare, but connections stay open after the time `drain` */
+    POLICY_SPLIT,           /**< each node has a fixed part of the limit */
     POLICY_GOSSIP, /**< nodes send each other every second what they use, and use only the rest */
-    POLICY_LEASE,  /**< a store on one host grants leases that expire */
-    POLICY_LEASE_CLOCK, /**< the same, but one client's clock is 90 s ahead */
+    POLICY_STORE,  /**< a store on one host grants leases, which the hosts renew */
+    POLICY_STORE_UNCUT, /**< the same, but connections stay open after their leases */
     POLICIES
 };
 

@@ -6,9 +6,13 @@
 #include "tests/limiter/sim/baseline.h"
 
 static const char *const policy_names[POLICIES] = {
-    [POLICY_SLOTSHARE] = "slotshare",         [POLICY_SLOTSHARE_EVEN] = "slotshare, reserve = 100",
-    [POLICY_SPLIT] = "limit split by hand",   [POLICY_GOSSIP] = "totals by gossip, 1 s",
-    [POLICY_LEASE] = "store, leases of 60 s", [POLICY_LEASE_CLOCK] = "the same, a clock 90 s ahead",
+    [POLICY_SLOTSHARE] = "slotshare",
+    [POLICY_SLOTSHARE_EVEN] = "slotshare, reserve = 100",
+    [POLICY_SLOTSHARE_UNCUT] = "slotshare, overdue connections stay",
+    [POLICY_SPLIT] = "limit split by hand",
+    [POLICY_GOSSIP] = "totals by gossip, 1 s",
+    [POLICY_STORE] = "store, renewed leases of 38 s",
+    [POLICY_STORE_UNCUT] = "store, overdue connections stay",
 };
 
 static const char *const fault_names[SIM_FAULT_LEVELS] = {"none", "a few", "many", "very many"};
@@ -40,7 +44,8 @@ enum { VICTIM = 2, RECLAIM_MAX_S = 300 };
 
 static bool used_again(const struct sim *sim, enum sim_policy policy) {
     for (int key = 0; key < sim->keys; key++) {
-        int32_t kept = policy == POLICY_SLOTSHARE ? sim->node[VICTIM].reserve[1][key] : 0;
+        const bool keeps_reserve = policy == POLICY_SLOTSHARE || policy == POLICY_SLOTSHARE_UNCUT;
+        int32_t kept = keeps_reserve ? sim->node[VICTIM].reserve[1][key] : 0;
         if (sim->total[key] < sim->config[0].limit[key] - kept) {
             return false;
         }
@@ -98,6 +103,12 @@ static void print_reclaim(struct sim *sim) {
     }
 }
 
+/* A store that exceeds a limit is modelled wrongly, and would flatter slotshare. */
+static bool is_exact(enum sim_policy policy) {
+    return policy != POLICY_GOSSIP && policy != POLICY_SLOTSHARE_UNCUT &&
+           policy != POLICY_STORE_UNCUT;
+}
+
 int baselines_run(uint64_t seeds) {
     struct sim *sim = calloc(1, sizeof *sim);
     bool good = true;
@@ -118,7 +129,7 @@ int baselines_run(uint64_t seeds) {
                    (unsigned long long)result.over, (unsigned long long)result.runs,
                    result.usage.worst, 100 * result.usage.used / result.usage.possible);
             fflush(stdout);
-            good = good && (policy >= POLICY_SPLIT || result.over == 0);
+            good = good && (!is_exact((enum sim_policy)policy) || result.over == 0);
         }
     }
     print_reclaim(sim);

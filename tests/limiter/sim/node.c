@@ -192,7 +192,7 @@ int node_leader(struct sim *sim) {
     int found[SIM_NODES], count = 0;
 
     if (baseline_runs(sim)) {
-        return sim->node[0].host ? 0 : -1; /* node 0 has the store of POLICY_LEASE */
+        return sim->node[0].host ? 0 : -1; /* node 0 has the store of POLICY_STORE */
     }
 
     for (int i = 0; i < sim->top; i++) {

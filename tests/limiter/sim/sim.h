@@ -602,7 +602,7 @@ struct sim_campaign {
 int campaign_run(const struct sim_campaign *campaign);
 
 /** Compare slotshare with other algorithms, and print a table.
- * @return EXIT_SUCCESS: slotshare never exceeded a limit */
+ * @return EXIT_SUCCESS: none of those that should be exact has exceeded a limit */
 int baselines_run(uint64_t seeds);
 /** Run each mutant until it fails.
  * @param stories  print the shortest failing runs
