@@ -72,7 +72,7 @@ void accounts_shrink_unaccounted(struct core *core, uint64_t now) {
 void account_reduce_to_reserve(const struct core *core, uint64_t now, const struct account *account,
                                const struct peer *peer) {
     struct account_entry *entry = account_entry(core, account, peer);
-    uint64_t counts_until = peer->lead.ended + local_drain_timeout_ms(core, account->counter);
+    uint64_t counts_until = peer->lead.drains_from + local_drain_timeout_ms(core, account->counter);
 
     entry->usage_still_counts = local_window_ms(account->counter) != 0 && now <= counts_until;
     if (!entry->usage_still_counts) {
@@ -112,10 +112,10 @@ static bool was_at_base_share(const struct core *core, uint64_t now, const struc
     }
 
     /* Rule 41: the events of a member that is gone count for one more window. */
-    if (local_window_ms(counter) == 0 || peer->lead.ended == 0 || left_at_reserve) {
+    if (local_window_ms(counter) == 0 || peer->lead.drains_from == 0 || left_at_reserve) {
         return false;
     }
-    return now <= peer->lead.ended + local_drain_timeout_ms(core, counter);
+    return now <= peer->lead.drains_from + local_drain_timeout_ms(core, counter);
 }
 
 /* Rule 42: return the part of its share of a rate limit that a member has certainly not lent to

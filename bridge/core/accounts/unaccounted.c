@@ -28,7 +28,7 @@
 #include "base/macros.h"
 #include "bridge/core/internal.h"
 
-bool coordinator_knows_all_members(const struct core *core) {
+bool all_members_joined_or_gone(const struct core *core) {
     for (int i = 0; i < core->peers; i++) {
         if (core->peer[i].lead.state == PEER_UNKNOWN) {
             return false;
@@ -92,18 +92,19 @@ static bool history_is_unknown(uint64_t now, const struct counter *counter,
 
 /* Return true if the account can lack events of this member. Rule 60: a member that has omitted
  * quotas from its lists must first send a record of this one.
- * @param note_suffices  the inherited offline note bounds the usage of the members that it covers
+ * @param offline_note_suffices  the inherited offline note bounds the usage of the members that it
+ * covers
  */
 static bool entry_may_lack_usage(const struct core *core, uint64_t now,
                                  const struct account *account, const struct counter *counter,
-                                 const struct peer *peer, bool note_suffices) {
-    const bool is_bounded_by_note =
-        note_suffices && counter->usage_stored && offline_note_covers_member(core, peer);
+                                 const struct peer *peer, bool offline_note_suffices) {
+    const bool is_bounded_offline =
+        offline_note_suffices && counter->usage_stored && offline_note_covers_member(core, peer);
 
-    if (!is_bounded_by_note && history_is_unknown(now, counter, peer)) {
+    if (!is_bounded_offline && history_is_unknown(now, counter, peer)) {
         return true;
     }
-    if (!peer->holds || !member_has_unlisted_quotas(core, peer)) {
+    if (!peer->holds || !member_has_omitted_quotas(core, peer)) {
         return false;
     }
     return partial_list_may_omit_counter(peer, counter) &&
@@ -132,10 +133,11 @@ static bool must_keep_unaccounted(const struct core *core, uint64_t now,
 
     /* Rule 45: unless an offline note includes the reports of its members, it can lack what they
      * sent before a limit was lowered. That matters for a raise, as long as such mail counts. */
-    const bool note_suffices = !limit_rises || core->quota.inherited.reported ||
-                               offline_usage_has_expired(core, now, counter);
+    const bool offline_note_suffices = !limit_rises || core->quota.inherited.reported ||
+                                       offline_usage_has_expired(core, now, counter);
     for (int i = 0; i < core->peers; i++) {
-        if (entry_may_lack_usage(core, now, account, counter, &core->peer[i], note_suffices)) {
+        if (entry_may_lack_usage(core, now, account, counter, &core->peer[i],
+                                 offline_note_suffices)) {
             return true;
         }
     }
@@ -182,7 +184,7 @@ static void settle_unaccounted(struct account *account, int64_t bound) {
 /* Rule 13: `unaccounted` shrinks once all members have joined or are gone. */
 void account_lower_unaccounted(const struct core *core, uint64_t now, struct account *account) {
     const bool awaits_members =
-        !coordinator_knows_all_members(core) && !all_unknown_members_are_gone(core, account);
+        !all_members_joined_or_gone(core) && !all_unknown_members_are_gone(core, account);
     if (awaits_members || must_keep_unaccounted(core, now, account)) {
         return;
     }

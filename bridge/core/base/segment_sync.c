@@ -12,10 +12,10 @@
  *
  * counter->record says whether a granted share replaces the base share, and who has it:
  *
- *     RECORD_NONE     there is none; local_drop_record() returns to this state
- *     RECORD_HERE     only the core has it, because it equals the base share
- *     RECORD_REFUSED  the first share has timed out, so it is unknown whether the segment has it
- *     RECORD_STORED   the driver has confirmed a share, or has found one at its start
+ *     RECORD_NONE         there is none; local_drop_record() returns to this state
+ *     RECORD_HERE         only the core has it, because it equals the base share
+ *     RECORD_UNCONFIRMED  the first share has timed out, so the segment may or may not have it
+ *     RECORD_STORED       the driver has confirmed a share, or has found one at its start
  *
  * `last_read` is the usage at the last reading. `in_use` equals it, unless that reading may be too
  * low: then it is an upper bound until the next one. A counter that the coordinator lists as
@@ -47,10 +47,10 @@ void local_set_share(struct core *core, struct counter *counter, int32_t share, 
 }
 
 static bool record_may_be_in_segment(const struct counter *counter) {
-    _Static_assert(RECORD_NONE < RECORD_REFUSED && RECORD_HERE < RECORD_REFUSED &&
-                       RECORD_STORED > RECORD_REFUSED,
+    _Static_assert(RECORD_NONE < RECORD_UNCONFIRMED && RECORD_HERE < RECORD_UNCONFIRMED &&
+                       RECORD_STORED > RECORD_UNCONFIRMED,
                    "the order of enum record");
-    return counter->record >= RECORD_REFUSED;
+    return counter->record >= RECORD_UNCONFIRMED;
 }
 
 void local_drop_record(struct core *core, struct counter *counter) {
@@ -82,7 +82,7 @@ void local_time_out_share_changes(struct core *core, uint64_t now) {
             counter->share = core_max(counter->share, counter->next_share);
             counter->grant = local_last_grant(core, counter);
             if (counter->record != RECORD_STORED) {
-                counter->record = RECORD_REFUSED;
+                counter->record = RECORD_UNCONFIRMED;
             }
             counter->applying = false;
         }

@@ -24,7 +24,7 @@ static int32_t reserve_not_lent_out(const struct core_heartbeat *heartbeat,
     if (heartbeat->join != CORE_JOIN_VALID) {
         return 0; /* what it reports may have drained since */
     }
-    return may_have_lent_unlisted_quota(heartbeat, account) ? 0 : core_min(claimed, entry->reserve);
+    return may_have_lent_omitted_quota(heartbeat, account) ? 0 : core_min(claimed, entry->reserve);
 }
 
 /* Rule 50: return the most that an admission gives of a lower grant limit, which is the new base
@@ -144,7 +144,7 @@ static void grant_at_admission(struct core *core, const struct core_heartbeat *h
 void start_member_session(struct core *core, uint64_t now, const struct core_heartbeat *heartbeat,
                           struct peer *peer) {
     peer->lead.state = PEER_LIVE;
-    peer->lead.last_ack = now;
+    peer->lead.silent_since = now;
     peer->lead.left = false;
     peer->lead.processed = 0;
     /* Rule 39: after a time without a session, its reserve can be lent only once it has reported.

@@ -27,8 +27,8 @@ int32_t slots_reported_by_member(const struct account *account) {
     return core_clamp(is_rate ? account->join_record->cap : account->join_record->held);
 }
 
-bool may_have_lent_unlisted_quota(const struct core_heartbeat *heartbeat,
-                                  const struct account *account) {
+bool may_have_lent_omitted_quota(const struct core_heartbeat *heartbeat,
+                                 const struct account *account) {
     return heartbeat->grants_only && account->counter->usage_stored && account->join_record == NULL;
 }
 
@@ -41,7 +41,7 @@ static int32_t slots_accounted_for_by_join(const struct core_heartbeat *heartbea
     const int32_t reported = account->join_record != NULL ? slots_reported_by_member(account) : 0;
     const bool is_rate = local_window_ms(account->counter) != 0;
 
-    if (may_have_lent_unlisted_quota(heartbeat, account)) {
+    if (may_have_lent_omitted_quota(heartbeat, account)) {
         return 0;
     }
 

@@ -3,10 +3,12 @@
  * Keep the *notes*: facts about the cluster that each member stores on disk (struct core_notes),
  * and that are valid for one epoch of the configuration. They are the ages of quarantines
  * (quarantine.c), the offline note (offline.c), and the members that have ever held shares.
+ * The functions here concern all of these; those of an offline note alone begin with `offline_`.
  *
- * That last set is called `served`, and has one bit for each member. A node with an empty disk
- * cannot know whether it is new, or has lost the record of what it sent under its quotas. So the
- * others remember that for it. A new node that finds itself in `served` has *lost its state*.
+ * The set of those members is called `served`, and has one bit for each member. A node with an
+ * empty disk cannot know whether it is new, or has lost the record of what it sent under its
+ * quotas. So the others remember that for it. A new node that finds itself in `served` has *lost
+ * its state*.
  *
  * "Rule N" refers to docs/internals/protocol-rules.md.
  */

@@ -293,7 +293,7 @@ int64_t offline_latest_session_end(const struct core *core, const struct peer *p
     if (offline_note_covers_member(core, peer)) {
         return core->quota.inherited.since;
     }
-    return (int64_t)core_later(peer->lead.ended, core->lead.since);
+    return (int64_t)core_later(peer->lead.drains_from, core->lead.since);
 }
 
 bool offline_usage_has_expired(const struct core *core, uint64_t now,
@@ -377,8 +377,7 @@ static bool member_counts_as_offline(const struct core *core, uint64_t now,
     if (lead->state != PEER_LOST && lead->state != PEER_GONE) {
         return false;
     }
-    if (lead->joined == CORE_JOIN_NO || lead->lost_state ||
-        member_has_unlisted_quotas(core, peer)) {
+    if (lead->joined == CORE_JOIN_NO || lead->lost_state || member_has_omitted_quotas(core, peer)) {
         return false; /* the accounts may lack some of its usage */
     }
     return peer->last.leaving || !core_in_contact(core, now, peer);
@@ -427,7 +426,7 @@ static void remember_unknown_at_base_share(struct core *core, uint64_t now) {
 
 static bool has_reported_all_usage(const struct core *core, const struct peer *peer) {
     return member_has_reported_quotas(core, peer, CORE_OMITS_NOTHING) &&
-           peer->lead.rates_excess == 0;
+           peer->lead.unlisted_fraction == 0;
 }
 
 /* Return true if an offline member that no inherited note covers can hold its base share of a quota
@@ -436,7 +435,7 @@ static bool may_hold_base_share(const struct peer *peer) {
     const struct coordinator_view *lead = &peer->lead;
     const bool left_at_reserve = lead->left && lead->omits == CORE_OMITS_NOTHING;
 
-    return peer_is_unknown_to_coordinator(peer) || (!left_at_reserve && lead->ended != 0);
+    return peer_is_unknown_to_coordinator(peer) || (!left_at_reserve && lead->drains_from != 0);
 }
 
 /* Add to the note what is known of a listed member that holds shares. */

@@ -24,11 +24,11 @@ enum core_omits partial_list_omissions_in_join(const struct core *core, enum cor
      * the base shares after all quarantines, which can be higher than the present ones. So whatever
      * it omits may exceed a present base share. */
     if (join == CORE_JOIN_VALID) {
-        return core->quota.rates_omits != CORE_OMITS_NOTHING ? CORE_OMITS_ANY : CORE_OMITS_NOTHING;
+        return core->quota.report_omits != CORE_OMITS_NOTHING ? CORE_OMITS_ANY : CORE_OMITS_NOTHING;
     }
 
     /* Rule 57: no scan finds the quotas whose names a member has lost with its state. */
-    if (core->quota.scan_omits == CORE_OMITS_NOTHING && core->quota.rates_assumed &&
+    if (core->quota.scan_omits == CORE_OMITS_NOTHING && core->quota.assumes_usage &&
         core_may_omit_quotas(core)) {
         return CORE_OMITS_WITHIN_BASE_SHARE;
     }
@@ -40,7 +40,7 @@ bool partial_list_may_omit_counter(const struct peer *peer, const struct counter
            (counter->limit.stored || counter->pending.stored);
 }
 
-bool member_has_unlisted_quotas(const struct core *core, const struct peer *peer) {
+bool member_has_omitted_quotas(const struct core *core, const struct peer *peer) {
     return peer->lead.omits >= CORE_OMITS_ANY && !core->quota.usage_known;
 }
 
@@ -53,7 +53,7 @@ bool account_lacks_record_of(const struct core *core, const struct account *acco
 
 bool member_has_reported_quotas(const struct core *core, const struct peer *peer,
                                 enum core_omits max_omits) {
-    return peer->lead.rates_epoch == core->committed.epoch && peer->lead.rates_omits <= max_omits;
+    return peer->lead.report_epoch == core->committed.epoch && peer->lead.report_omits <= max_omits;
 }
 
 /* Rules 55 and 60: after each commit and admission, a member reports its quotas in one heartbeat,
@@ -66,13 +66,13 @@ void partial_list_note_quota_report(const struct core *core, const struct core_h
         return;
     }
 
-    lead->rates_epoch = heartbeat->epoch;
-    lead->rates_excess = (uint32_t)core_min_u64(heartbeat->rates_excess, CORE_WHOLE);
-    lead->rates_omits = heartbeat->incomplete ? CORE_OMITS_ANY : heartbeat->omits;
+    lead->report_epoch = heartbeat->epoch;
+    lead->unlisted_fraction = (uint32_t)core_min_u64(heartbeat->rates_excess, CORE_WHOLE);
+    lead->report_omits = heartbeat->incomplete ? CORE_OMITS_ANY : heartbeat->omits;
 
     /* A complete report lists all quotas above their base shares, also those that the join omitted.
      */
-    if (lead->rates_omits == CORE_OMITS_NOTHING && lead->omits >= CORE_OMITS_ANY) {
+    if (lead->report_omits == CORE_OMITS_NOTHING && lead->omits >= CORE_OMITS_ANY) {
         lead->omits = CORE_OMITS_WITHIN_BASE_SHARE;
     }
 }

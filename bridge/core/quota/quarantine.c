@@ -56,7 +56,7 @@ void quarantine_start(struct core *core, uint64_t now) {
         core->quota.quarantine[i] = (struct quarantine){
             .changed_at = (int64_t)now, .uncounted_at = (int64_t)now, .bound = NO_BOUND};
     }
-    core->quota.rates_read = false;
+    core->quota.report_is_ready = false;
 }
 
 void quarantine_get_ages(const struct core *core, uint64_t now, struct core_quarantine_age *out) {
@@ -174,7 +174,7 @@ void quarantine_carry_over_ages(struct core *core, uint64_t now, uint64_t epoch)
     }
 
     memcpy(core->quota.quarantine, next, core->pending.quarantined * sizeof *next);
-    core->quota.rates_read = false;
+    core->quota.report_is_ready = false;
     for (int i = 0; i < core->peers; i++) {
         core->peer[i].handed_over = false;
     }
@@ -249,10 +249,10 @@ int64_t quarantine_usage_bound(const struct core *core, uint64_t now, const stru
     }
 
     for (int i = 0; i < core->peers && counter->usage_stored; i++) {
-        const uint32_t excess = unlisted_usage_of_member(core, &core->peer[i]);
-        if (excess != 0) {
-            /* The excess is the difference of two base shares, and each of them is rounded. */
-            sum += limit * excess / CORE_WHOLE + 2;
+        const uint32_t unlisted = unlisted_fraction_of_member(core, &core->peer[i]);
+        if (unlisted != 0) {
+            /* The fraction is the difference of two base shares, and each of them is rounded. */
+            sum += limit * unlisted / CORE_WHOLE + 2;
         }
     }
     return sum;
@@ -270,7 +270,7 @@ bool quarantine_usage_is_accounted(const struct core *core, uint64_t now) {
     for (int i = 0; i < core->peers && core->committed.quarantined != 0; i++) {
         const struct peer *peer = &core->peer[i];
         if (peer->holds &&
-            (!member_usage_is_known(core, peer) || unlisted_usage_of_member(core, peer) != 0)) {
+            (!member_usage_is_known(core, peer) || unlisted_fraction_of_member(core, peer) != 0)) {
             return false;
         }
     }
@@ -300,7 +300,7 @@ static bool all_support_quarantine_ages(const struct core *core) {
  * because it had borrowed or a node was added since. The other quarantined parts may cover that
  * usage, so none of them ends early meanwhile. */
 static bool any_usage_is_uncounted(const struct core *core, uint64_t now, uint64_t longest) {
-    bool uncounted = any_member_has_unlisted_usage(core);
+    bool uncounted = any_member_has_unlisted_fraction(core);
 
     for (uint32_t i = 0; i < core->committed.quarantined; i++) {
         if (!uncounted) {

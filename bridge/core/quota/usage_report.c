@@ -17,19 +17,19 @@ uint32_t fraction_of_limit(int64_t count, int64_t limit) {
     return (uint32_t)((count * CORE_WHOLE + limit - 1) / limit);
 }
 
-uint32_t unlisted_usage_of_member(const struct core *core, const struct peer *peer) {
-    if (!peer->holds || peer->lead.rates_epoch != core->committed.epoch) {
+uint32_t unlisted_fraction_of_member(const struct core *core, const struct peer *peer) {
+    if (!peer->holds || peer->lead.report_epoch != core->committed.epoch) {
         return 0;
     }
-    return peer->lead.rates_excess;
+    return peer->lead.unlisted_fraction;
 }
 
-bool any_member_has_unlisted_usage(const struct core *core) {
+bool any_member_has_unlisted_fraction(const struct core *core) {
     bool any = false;
 
     for (int i = 0; i < core->peers; i++) {
         if (!any) {
-            any = unlisted_usage_of_member(core, &core->peer[i]) != 0;
+            any = unlisted_fraction_of_member(core, &core->peer[i]) != 0;
         }
     }
     return any;
@@ -40,21 +40,22 @@ bool member_usage_is_known(const struct core *core, const struct peer *peer) {
            (offline_note_covers_member(core, peer) && core->quota.inherited.reported);
 }
 
-/* An excess of 0 would say that all usage is listed. */
-enum { SMALLEST_EXCESS = 1 };
+/* A fraction of 0 would say that all usage is listed. */
+enum { SMALLEST_FRACTION = 1 };
 
 /* Note by which fraction of a limit this node's base share among `lost_among`, the holders when it
  * lost its state, can exceed that among the present `holders`. */
-static void note_excess_of_lost_state(struct core *core, const struct share_holders *lost_among,
-                                      const struct share_holders *holders) {
+static void set_unlisted_fraction(struct core *core, const struct share_holders *lost_among,
+                                  const struct share_holders *holders) {
     const int32_t old_fraction =
         (int32_t)fraction_of_limit(1, share_holders_min_recent_count(lost_among));
     const int32_t new_fraction = CORE_WHOLE / (int32_t)holders->count;
-    core->quota.rates_excess = (uint32_t)core_max(old_fraction - new_fraction, SMALLEST_EXCESS);
+    core->quota.unlisted_fraction =
+        (uint32_t)core_max(old_fraction - new_fraction, SMALLEST_FRACTION);
 
     /* If parts were quarantined, it may have inherited usage that it never reported. */
     if (share_holders_min_recent_count(lost_among) < lost_among->count) {
-        core->quota.rates_excess = CORE_WHOLE;
+        core->quota.unlisted_fraction = CORE_WHOLE;
     }
 }
 
@@ -64,14 +65,14 @@ void core_report_quotas_read(struct core *core, const struct share_holders *lost
                              enum core_omits omits) {
     const struct share_holders *holders = &core->rates.committed;
 
-    core->quota.rates_excess = 0;
+    core->quota.unlisted_fraction = 0;
     if (lost_among != NULL && !share_holders_keep_base_shares(lost_among, holders)) {
-        note_excess_of_lost_state(core, lost_among, holders);
+        set_unlisted_fraction(core, lost_among, holders);
     }
 
-    core->quota.rates_read = true;
-    core->quota.rates_assumed = lost_among != NULL;
-    core->quota.rates_omits = omits;
+    core->quota.report_is_ready = true;
+    core->quota.assumes_usage = lost_among != NULL;
+    core->quota.report_omits = omits;
     reset_leave_acknowledgement(core);
     local_resend_records(core);
 }

@@ -180,7 +180,7 @@ static bool is_back(const struct sim *sim, const struct core *core, int key) {
     for (int i = 0; account != NULL && i < core->peers; i++) {
         left -= core->peer[i].hash != 0 ? account->entry[i].outstanding : 0;
     }
-    return coordinator_knows_all_members(core) && core->committed.epoch == sim->epoch && left >= 0;
+    return all_members_joined_or_gone(core) && core->committed.epoch == sim->epoch && left >= 0;
 }
 
 int32_t accounts_limit(struct sim *sim, int key) {
