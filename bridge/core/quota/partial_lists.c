@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Let a member omit quotas from its lists of counters. A *quota* is a rate limit with a long
- * window, whose usage each host stores. A join (the request for a session) lists every counter
- * above the reserve, and the *report* after a commit lists every quota above the base share. A
- * daily quota for each domain can have more of those than any table or message holds, and a
- * member that could not join would hold up all of its mail for a day.
+ * The coordinator's side of lists that omit quotas; own_report.c has the member's. A *quota* is a
+ * rate limit with a long window, whose usage each host stores. A join (the request for a session)
+ * lists every counter above the reserve, and the *report* after a commit lists every quota above
+ * the base share. A daily quota for each domain can have more of those than any table or message
+ * holds, and a member that could not join would hold up all of its mail for a day.
  *
  * So the member lists what fits, and says how much it can have used of the rest (enum
  * core_omits, whose values rise from NOTHING to ANY). If that is at most its base share, the
@@ -13,27 +13,6 @@
  * does as soon as the quota is contended. "Rule N" refers to docs/internals/protocol-rules.md.
  */
 #include "bridge/core/internal.h"
-
-bool core_may_omit_quotas(const struct core *core) {
-    return !core->quota.needs_whole_lists;
-}
-
-/* Rule 60: a partial list must say whether the omitted quotas are within their base shares. */
-enum core_omits partial_list_omissions_in_join(const struct core *core, enum core_join join) {
-    /* A join in a session needs no scan, and relies on the last report. That report compares with
-     * the base shares after all quarantines, which can be higher than the present ones. So whatever
-     * it omits may exceed a present base share. */
-    if (join == CORE_JOIN_VALID) {
-        return core->quota.report_omits != CORE_OMITS_NOTHING ? CORE_OMITS_ANY : CORE_OMITS_NOTHING;
-    }
-
-    /* Rule 57: no scan finds the quotas whose names a member has lost with its state. */
-    if (core->quota.scan_omits == CORE_OMITS_NOTHING && core->quota.assumes_usage &&
-        core_may_omit_quotas(core)) {
-        return CORE_OMITS_WITHIN_BASE_SHARE;
-    }
-    return core->quota.scan_omits;
-}
 
 bool partial_list_may_omit_counter(const struct peer *peer, const struct counter *counter) {
     return peer->lead.omits != CORE_OMITS_NOTHING &&
