@@ -14,9 +14,20 @@
  *     events of former members            a commit                     they leave the window
  *     events that no member has reported  creation, or a commit        the same, or a report
  *
- * It falls in two places. A join moves that member's slots to its entry (join_holdings.c), and
- * account_lower_unaccounted() cuts it to what missing members can still have. For a rate limit,
- * that must wait while it may stand for unreported events. These predicates decide that:
+ * Take a limit of 12 and three members, each with a reserve of 1. A is elected, and C is off:
+ *
+ *                                                   connections    quota
+ *     A is elected                                      12           12
+ *     A and B join, and can each take 4                  4            4
+ *     C is gone, 38 s after the election                 1            4   C may have sent them
+ *     one window later                                   1            1
+ *
+ * If an offline note says that C has used at most 2 of the quota, the third row has 2 instead.
+ *
+ * `unaccounted` falls in two places. A join moves that member's slots to its entry
+ * (join_holdings.c), and account_lower_unaccounted() cuts it to what missing members can still
+ * have. For a rate limit, that must wait while it may stand for unreported events. These predicates
+ * decide that:
  *
  *     usage_may_predate_segment()  a member: can it have forgotten its own events?
  *     account_may_miss_usage()     the time: can events from before the election still count?
@@ -124,6 +135,8 @@ static bool must_keep_unaccounted(const struct core *core, uint64_t now,
         return true;
     }
 
+    /* Normally the wait ends early once quota.usage_known is set. But an offline note is enough to
+     * set that, and a raise needs more than a note gives. So a raise looks at each member again. */
     const bool limit_rises = limit_rises_before_commit(core, counter);
     const bool earlier_usage_counts = limit_rises ? window_precedes_election(core, now, counter)
                                                   : account_may_miss_usage(core, now, counter);
@@ -132,7 +145,9 @@ static bool must_keep_unaccounted(const struct core *core, uint64_t now,
     }
 
     /* Rule 45: unless an offline note includes the reports of its members, it can lack what they
-     * sent before a limit was lowered. That matters for a raise, as long as such mail counts. */
+     * sent before a limit was lowered. That matters for a raise, as long as such mail counts. Say
+     * that C has sent 10 as its base share of 30, the limit falls to 12, and the note has only C's
+     * new base share of 4. If the limit rose to 30 again, 26 would seem to be left, and not 20. */
     const bool offline_note_suffices = !limit_rises || core->quota.inherited.reported ||
                                        offline_usage_has_expired(core, now, counter);
     for (int i = 0; i < core->peers; i++) {
@@ -144,13 +159,9 @@ static bool must_keep_unaccounted(const struct core *core, uint64_t now,
     return false;
 }
 
-/* Rule 48: return true if the account has a higher grant limit, and no unknown member can have a
- * part of it, because all of them were gone before this leadership. */
-static bool all_unknown_members_are_gone(const struct core *core, const struct account *account) {
-    if (!account_has_higher_grant_limit(account)) {
-        return false;
-    }
-
+/* Rule 48: return true if the previous coordinator had named as gone each member for which this one
+ * still waits. Those have no part of a higher grant limit. */
+static bool awaited_members_were_gone(const struct core *core) {
     for (int i = 0; i < core->peers; i++) {
         if (core->peer[i].lead.state == PEER_UNKNOWN && !core->peer[i].lead.was_gone) {
             return false;
@@ -183,8 +194,9 @@ static void settle_unaccounted(struct account *account, int64_t bound) {
 
 /* Rule 13: `unaccounted` shrinks once all members have joined or are gone. */
 void account_lower_unaccounted(const struct core *core, uint64_t now, struct account *account) {
-    const bool awaits_members =
-        !all_members_joined_or_gone(core) && !all_unknown_members_are_gone(core, account);
+    const bool need_not_wait =
+        account_has_higher_grant_limit(account) && awaited_members_were_gone(core);
+    const bool awaits_members = !all_members_joined_or_gone(core) && !need_not_wait;
     if (awaits_members || must_keep_unaccounted(core, now, account)) {
         return;
     }

@@ -8,10 +8,26 @@
  * counter or NULL. A share is never more than `outstanding`. A join of the kind CORE_JOIN_VALID
  * comes *in a session* of an earlier coordinator, so what it lists is the member's own.
  *
+ * Take a limit of 12 and three members, each with a base share of 4 and a reserve of 1. C joins,
+ * and nothing is unaccounted:
+ *
+ *     A and B have   C holds              free   C's share
+ *          6         1                     5         4      raised to its base share
+ *          9         1                     2         3      raised as far as slots are free
+ *         10         4                    -2         2      the others have 2 of its slots
+ *         12         4, in a session      -4         1      it keeps its reserve
+ *         12         4, without one       -4         0
+ *
+ * In the last three rows, `outstanding` stays 4 until C reports less.
+ *
  * "Rule N" refers to docs/internals/protocol-rules.md.
  */
 #include "base/macros.h"
 #include "bridge/core/internal.h"
+
+static bool joins_in_session(const struct core_heartbeat *heartbeat) {
+    return heartbeat->join == CORE_JOIN_VALID;
+}
 
 /* Rule 17: a member that joins in a session keeps the part of its reserve that it already holds.
  * Return that part. Others may have borrowed the rest (rule 39). */
@@ -21,7 +37,7 @@ static int32_t reserve_not_lent_out(const struct core_heartbeat *heartbeat,
     int32_t claimed =
         account->join_record != NULL ? slots_reported_by_member(account) : entry->base_share;
 
-    if (heartbeat->join != CORE_JOIN_VALID) {
+    if (!joins_in_session(heartbeat)) {
         return 0; /* what it reports may have drained since */
     }
     return may_have_lent_omitted_quota(heartbeat, account) ? 0 : core_min(claimed, entry->reserve);
@@ -31,11 +47,12 @@ static int32_t reserve_not_lent_out(const struct core_heartbeat *heartbeat,
  * share if that is free. In a session, the member keeps what it has, unless the account exceeds
  * that limit. */
 static int32_t admission_share_under_lower_limit(const struct core *core,
+                                                 const struct core_heartbeat *heartbeat,
                                                  const struct account *account,
                                                  const struct peer *peer) {
     const int32_t held = account_entry(core, account, peer)->held;
     const int32_t base_share = account_base_share(core, account, peer);
-    const int32_t guaranteed = peer->lead.reported ? core_min(held, base_share) : 0;
+    const int32_t guaranteed = joins_in_session(heartbeat) ? core_min(held, base_share) : 0;
     const int64_t available = held + account_free_slots_under_lower_limit(core, account);
     const int32_t wanted = core_max(held, base_share);
 
@@ -86,7 +103,7 @@ static void choose_admission_share(struct core *core, const struct core_heartbea
                                    uint32_t index, struct account_entry *entry) {
     const int64_t grantable = account_grantable_slots(core, account_at(core, index));
     /* Without a session, `outstanding` can be the reserve of a higher limit. */
-    const bool in_session = heartbeat->join == CORE_JOIN_VALID;
+    const bool in_session = joins_in_session(heartbeat);
     const int64_t free_slots =
         in_session ? account_free_slots(core, account_at(core, index)) : grantable;
 
@@ -98,29 +115,30 @@ static void choose_admission_share(struct core *core, const struct core_heartbea
     }
 }
 
-/* Rule 20: return the most that an admission gives of a throttled limit. A base share is a part of
- * the whole limit, and others may have all of the throttled one. So the member gets only what it
- * already holds in a session. */
-static int32_t admission_share_under_throttle(const struct core_heartbeat *heartbeat,
-                                              const struct account *account) {
-    if (heartbeat->join != CORE_JOIN_VALID || account->join_record == NULL) {
+/* Rules 20 and 61: return the most that an admission gives under a *ceiling*, which is a throttled
+ * limit, or what missing members have left of a lower quota. A base share is a part of the whole
+ * limit, and others may have all that the ceiling allows. So the member gets only what it already
+ * holds in a session. */
+static int32_t admission_share_under_ceiling(const struct core_heartbeat *heartbeat,
+                                             const struct account *account) {
+    if (!joins_in_session(heartbeat) || account->join_record == NULL) {
         return 0;
     }
     return slots_reported_by_member(account);
 }
 
-/* Rules 50 and 20: cut the share down to a lower grant limit, and to a throttled limit. Each cut is
+/* Rules 50, 20 and 61: cut the share down to a lower grant limit, and to a ceiling. Each cut is
  * a minimum, and changes only `share`. */
 static void cap_admission_share(struct core *core, const struct core_heartbeat *heartbeat,
                                 const struct peer *peer, uint32_t index,
                                 struct account_entry *entry) {
     if (account_has_lower_grant_limit(account_at(core, index))) {
-        entry->share = core_min(
-            entry->share, admission_share_under_lower_limit(core, account_at(core, index), peer));
+        entry->share = core_min(entry->share, admission_share_under_lower_limit(
+                                                  core, heartbeat, account_at(core, index), peer));
     }
     if (account_max_for_live_members(core, account_at(core, index)) != NO_CAP) {
         entry->share = core_min(entry->share,
-                                admission_share_under_throttle(heartbeat, account_at(core, index)));
+                                admission_share_under_ceiling(heartbeat, account_at(core, index)));
     }
 }
 
@@ -149,7 +167,7 @@ void start_member_session(struct core *core, uint64_t now, const struct core_hea
     peer->lead.processed = 0;
     /* Rule 39: after a time without a session, its reserve can be lent only once it has reported.
      */
-    peer->lead.reported = heartbeat->join == CORE_JOIN_VALID;
+    peer->lead.reported = joins_in_session(heartbeat);
     peer->lead.session = ++core->lead.session_number;
     peer->lead.grant_floor = core->lead.grant_sequence;
 
