@@ -3,8 +3,8 @@
 set(sim_world accounts.c baseline.c files.c former.c heap.c host.c net.c node.c plan.c quotas.c
     settle.c statements.c driver.c world.c)
 file(GLOB stories CONFIGURE_DEPENDS stories/*.c)
-set(sim_runs baselines.c brief.c campaign.c draw.c mutants.c patch_day.c reloads.c run.c scenarios.c
-    shrink.c ${stories})
+set(sim_runs baselines.c brief.c campaign.c draw.c mutants.c patch_day.c rare.c reloads.c run.c
+    scenarios.c shrink.c volume.c ${stories})
 file(GLOB_RECURSE sim_core RELATIVE ${PROJECT_SOURCE_DIR} CONFIGURE_DEPENDS ${PROJECT_SOURCE_DIR}/bridge/core/*.c)
 
 # The world alone, for unit tests of the core.
@@ -56,6 +56,8 @@ add_test(NAME sim_rates COMMAND cluster-sim --scenario rates --seeds ${seeds})
 add_test(NAME sim_stored COMMAND cluster-sim --scenario stored --seeds ${seeds})
 add_test(NAME sim_opening COMMAND cluster-sim --scenario opening --seeds ${some})
 add_test(NAME sim_patch_day COMMAND cluster-sim --scenario patch-day --seeds ${some})
+add_test(NAME sim_rare COMMAND cluster-sim --scenario rare --seeds ${some})
+add_test(NAME sim_volume COMMAND cluster-sim --volume --seeds ${some})
 add_test(NAME sim_stated COMMAND cluster-sim --scenario stated --seeds ${some})
 if(NOT SLOTSHARE_SANITIZE)
     add_test(NAME sim_baselines COMMAND cluster-sim --baselines --seeds 5)

@@ -241,6 +241,7 @@ void driver_on_tick(struct sim *sim, const struct sim_event *event) {
         schedule_tick(sim, event->node);
         return;
     }
+    files_remove_counters(sim, event->node);
     feed_counters(sim, event->node);
     if (n->busy) {
         return;

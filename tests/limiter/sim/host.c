@@ -425,6 +425,10 @@ static void fill_sets(struct sim *sim, int node) {
 
 int32_t node_wants(const struct sim *sim, int node, int key) {
     const struct sim_node *n = &sim->node[node];
+    if (files_lack_counter(sim, n, key)) {
+        return 0;
+    }
+
     int32_t wants = n->demand[key] > n->in_use[key] ? n->demand[key] : n->in_use[key];
 
     for (int set = 0; set < sim->sets; set++) {
@@ -438,7 +442,7 @@ int32_t node_wants(const struct sim *sim, int node, int key) {
 void host_fill_up(struct sim *sim, int node, int key) {
     struct sim_node *n = &sim->node[node];
 
-    if (!n->host || sim->now < n->frozen_until) {
+    if (!n->host || sim->now < n->frozen_until || files_lack_counter(sim, n, key)) {
         return;
     }
     if (baseline_runs(sim)) {

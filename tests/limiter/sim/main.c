@@ -14,11 +14,12 @@
 struct options {
     struct sim_campaign campaign;
     struct sim_request request;
-    bool one, shrink, mutants, stories, test_stories, baselines, seeds_given;
+    bool one, shrink, mutants, stories, test_stories, baselines, volume, seeds_given, first_given;
 };
 
 static void usage(FILE *to) {
     fputs("usage: cluster-sim [--seeds N] [--first SEED] [--scenario NAME] [-j N] [--keep-going]\n"
+          "       cluster-sim --volume [--seeds N] [--first SEED] [-j N]\n"
           "       cluster-sim --directed [--seeds N]\n"
           "       cluster-sim --mutants [--stories]\n"
           "       cluster-sim --trace SEED|--shrink SEED [--scenario NAME] [--mutant N]\n"
@@ -29,7 +30,8 @@ static void usage(FILE *to) {
           "be fully used again. Stops at the first seed that fails, and prints the shortest run\n"
           "that fails.\n"
           "Scenarios: chaos, nasty, churn, reloads and crowd in turn; drains; observe; rates;\n"
-          "stored; scaling; opening; patch-day; those of --directed.\n"
+          "stored; scaling; brief; first; opening; patch-day; stated; rare; those of --directed.\n"
+          "--volume divides a million runs among all but the last, on seeds of this version.\n"
           "Exit status 1: a run exceeded a limit, or did not return to full use.\n",
           to);
 }
@@ -89,7 +91,10 @@ static bool take_campaign(struct options *o, int option, const char *value) {
     case 's':
         o->seeds_given = true;
         return number(value, &o->campaign.seeds);
+    case 'V':
+        return o->volume = true;
     case 'f':
+        o->first_given = true;
         return number(value, &o->campaign.first);
     case 'c':
         o->campaign.scenario = o->request.scenario = sim_scenario(value);
@@ -172,27 +177,17 @@ static int run_single(struct options *o) {
 
 int main(int argc, char **argv) {
     static const struct option names[] = {
-        {"seeds", required_argument, NULL, 's'},
-        {"first", required_argument, NULL, 'f'},
-        {"scenario", required_argument, NULL, 'c'},
-        {"jobs", required_argument, NULL, 'j'},
-        {"keep-going", no_argument, NULL, 'k'},
-        {"trace", required_argument, NULL, 't'},
-        {"shrink", required_argument, NULL, 'z'},
-        {"noise", required_argument, NULL, 'n'},
-        {"only", required_argument, NULL, 'o'},
-        {"until", required_argument, NULL, 'u'},
-        {"nodes", required_argument, NULL, 'N'},
-        {"counter", required_argument, NULL, 'C'},
-        {"calm", required_argument, NULL, 'q'},
-        {"mutant", required_argument, NULL, 'M'},
-        {"directed", no_argument, NULL, 'd'},
-        {"mutants", no_argument, NULL, 'm'},
-        {"stories", no_argument, NULL, 'S'},
-        {"baselines", no_argument, NULL, 'b'},
-        {"test-stories", no_argument, NULL, 'T'},
-        {"help", no_argument, NULL, 'h'},
-        {NULL, 0, NULL, 0},
+        {"seeds", required_argument, NULL, 's'},    {"first", required_argument, NULL, 'f'},
+        {"scenario", required_argument, NULL, 'c'}, {"jobs", required_argument, NULL, 'j'},
+        {"keep-going", no_argument, NULL, 'k'},     {"trace", required_argument, NULL, 't'},
+        {"shrink", required_argument, NULL, 'z'},   {"noise", required_argument, NULL, 'n'},
+        {"only", required_argument, NULL, 'o'},     {"until", required_argument, NULL, 'u'},
+        {"nodes", required_argument, NULL, 'N'},    {"counter", required_argument, NULL, 'C'},
+        {"calm", required_argument, NULL, 'q'},     {"mutant", required_argument, NULL, 'M'},
+        {"directed", no_argument, NULL, 'd'},       {"volume", no_argument, NULL, 'V'},
+        {"mutants", no_argument, NULL, 'm'},        {"stories", no_argument, NULL, 'S'},
+        {"baselines", no_argument, NULL, 'b'},      {"test-stories", no_argument, NULL, 'T'},
+        {"help", no_argument, NULL, 'h'},           {NULL, 0, NULL, 0},
     };
     struct options o = {.campaign = {.first = 1, .seeds = 300, .jobs = 1}};
     int option = 0;
@@ -216,6 +211,11 @@ int main(int argc, char **argv) {
         return start_mutants(argv);
     }
 #endif
+    if (o.volume) {
+        o.campaign.seeds = o.seeds_given ? o.campaign.seeds : 1000000;
+        o.campaign.first = o.first_given ? o.campaign.first : volume_first_seed();
+        return volume_run(&o.campaign);
+    }
     if (o.baselines) {
         return baselines_run(o.seeds_given ? o.campaign.seeds : 100);
     }

@@ -212,6 +212,8 @@ void net_publish(struct sim *sim, int from, const struct core_action *action) {
     }
     struct sim_message *message = copy_message(sim, action);
 
+    sim->count[COUNT_MINORITY_MESSAGES] +=
+        action->type == CORE_SEND_ALLOCATION && action->allocation->minority;
     message->from = from;
     message->number = ++sim->node[from].sent;
     for (int to = 0; to < sim->top; to++) {

@@ -11,6 +11,11 @@ const struct share_holders *files_allocation(const struct sim *sim, int file, in
 bool files_observe(const struct sim *sim, const struct sim_node *n, int file, int key);
 /** Return whether the limit is only observed in both the committed and the loaded configuration. */
 bool files_observed(const struct sim *sim, const struct sim_node *n, int key);
+/** Return whether neither of these two configurations has the limit. */
+bool files_lack_counter(const struct sim *sim, const struct sim_node *n, int key);
+/** Remove such counters from the core. A bridge does that after a commit, and then again from time
+ * to time, because a late record brings the account back. */
+void files_remove_counters(struct sim *sim, int node);
 /** Set the configuration of a new segment. */
 void files_new_segment(struct sim *sim, int node);
 /** Set the options for a core that starts. Define its counters afterwards. */

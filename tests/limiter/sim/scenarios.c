@@ -334,14 +334,23 @@ void scenario_reclaim(struct sim *sim, uint64_t seed, int victim) {
 }
 
 const struct sim_scenario sim_scenarios[] = {
-    {"chaos", 0, true, chaos_begin},        {"nasty", 0, true, nasty_begin},
-    {"churn", 0, true, churn_begin},        {"reloads", 0, true, reloads_begin},
-    {"crowd", 0, true, crowd_begin},        {"drains", 0, true, drains_begin},
-    {"observe", 0, true, observe_begin},    {"rates", 0, true, rates_begin},
-    {"stored", 0, true, stored_begin},      {"scaling", 0, true, scaling_begin},
-    {"brief", 0, true, brief_begin},        {"first", 0, true, brief_first_begin},
-    {"opening", 0, true, brief_open_begin}, {"patch-day", 0, false, patch_day_begin},
-    {"stated", 0, false, stated_day_begin}, {NULL, 0, false, NULL},
+    {"chaos", 0, true, chaos_begin},
+    {"nasty", 0, true, nasty_begin},
+    {"churn", 0, true, churn_begin},
+    {"reloads", 0, true, reloads_begin},
+    {"crowd", 0, true, crowd_begin},
+    {"drains", 0, true, drains_begin},
+    {"observe", 0, true, observe_begin},
+    {"rates", 0, true, rates_begin},
+    {"stored", 0, true, stored_begin},
+    {"scaling", 0, true, scaling_begin},
+    {"brief", 0, true, brief_begin},
+    {"first", 0, true, brief_first_begin},
+    {"opening", 0, true, brief_open_begin},
+    {"patch-day", 0, false, patch_day_begin},
+    {"stated", 0, false, stated_day_begin},
+    {"rare", 0, true, rare_begin},
+    {NULL, 0, false, NULL},
 };
 
 /* One seed in 64 runs `crowd`. The others take the remaining scenarios in turn. */

@@ -185,6 +185,9 @@ static bool full(struct sim *sim) {
         }
     }
     for (int key = 0; key < sim->keys; key++) {
+        if (config->removed[key]) {
+            continue;
+        }
         if (config->observed[key]) {
             judge_shares(sim, key);
             continue;

@@ -141,6 +141,7 @@ struct sim_config {
     uint64_t mask;                          /* members, if there are at most 64 nodes */
     int32_t limit[SIM_KEYS];
     bool observed[SIM_KEYS]; /* the limit is only observed */
+    bool removed[SIM_KEYS];  /* the file has no such limit, so workers do not count under it */
     int fills; /* the same configuration, in which parts of rates are quarantined; 0: none */
 };
 
@@ -186,7 +187,10 @@ enum sim_count {
     COUNT_LOST_STATES,
     COUNT_STATEMENTS,        /* that a coordinator has finished */
     COUNT_STATEMENTS_FAILED, /* on some node */
-    COUNT_LARGE,             /* runs with 16 nodes or more */
+    COUNT_MINORITY_MESSAGES, /* allocation messages of a coordinator without a majority */
+    COUNT_EPOCHS_ADOPTED,
+    COUNT_COUNTERS_REMOVED,
+    COUNT_LARGE, /* runs with 16 nodes or more */
     SIM_COUNTS
 };
 extern const char *const sim_count_names[SIM_COUNTS];
@@ -529,6 +533,7 @@ void observe_begin(struct sim *sim, uint64_t seed);
 void rates_begin(struct sim *sim, uint64_t seed);
 void stored_begin(struct sim *sim, uint64_t seed);
 void patch_day_begin(struct sim *sim, uint64_t seed);
+void rare_begin(struct sim *sim, uint64_t seed);
 void stated_day_begin(struct sim *sim, uint64_t seed);
 /** Repeat one of the runs of stated_day_begin() that need a rule which few runs need. */
 void stated_again_begin(struct sim *sim, uint64_t seed);
@@ -600,6 +605,12 @@ struct sim_campaign {
 };
 /** @return EXIT_SUCCESS: all runs were good */
 int campaign_run(const struct sim_campaign *campaign);
+
+/** Run each random scenario, with campaign->seeds runs in all.
+ * @return EXIT_SUCCESS: all runs were good */
+int volume_run(const struct sim_campaign *campaign);
+/** Return the first of the seeds that belong to this version of slotshare. */
+uint64_t volume_first_seed(void);
 
 /** Compare slotshare with other algorithms, and print a table.
  * @return EXIT_SUCCESS: none of those that should be exact has exceeded a limit */

@@ -48,6 +48,9 @@ const char *const sim_count_names[SIM_COUNTS] = {
     [COUNT_LOST_STATES] = "members that returned without their state",
     [COUNT_STATEMENTS] = "statements of a quota's usage",
     [COUNT_STATEMENTS_FAILED] = "nodes on which one has failed",
+    [COUNT_MINORITY_MESSAGES] = "messages of a coordinator without a majority",
+    [COUNT_EPOCHS_ADOPTED] = "later epochs adopted for the same file",
+    [COUNT_COUNTERS_REMOVED] = "watched counters removed from a core",
     [COUNT_LARGE] = "runs of 16 to 64 nodes",
 };
 
