@@ -245,8 +245,8 @@ class Members(Stating):
     def test_an_overdrawn_quota_stops_no_other_sender_on_a_host_that_is_left_alone(self):
         with Cluster(EACH, count=2) as cluster:
             crashed, other = cluster.nodes
-            for node in cluster.nodes:
-                wait_for("mail", lambda node=node: sends_as(node, "news", 100))
+            for node in [crashed] * 6 + [other] * 4:  # the crash then adds 2% to what one has borrowed
+                wait_for("mail", lambda node=node: sends_as(node, "news", 20))
             boot(crashed)
             for node in cluster.nodes:
                 wait_for("a session", node.has_session)
