@@ -518,6 +518,7 @@ struct postfix_sender postfix_find_sender(int queue_file, const char *path,
 
     /* A login in the envelope needs no header. A file without a sender's record gets no name. */
     read_envelope(&in, &envelope);
+    name_envelope_sender(envelope.from, makes_srs_addresses(own), sender.envelope);
     if (envelope.login[0] != '\0' || !envelope.has_from) {
         memcpy(sender.name, envelope.login, sizeof sender.name);
         return sender;

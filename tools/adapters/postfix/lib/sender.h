@@ -34,8 +34,9 @@ struct own_hops {
 };
 
 struct postfix_sender {
-    char name[SLOTSHARE_SENDER_MAX + 1]; /**< "": it has none, like a notice of Postfix */
-    enum loss loss;                      /**< why the name is only that of the envelope */
+    char name[SLOTSHARE_SENDER_MAX + 1];     /**< "": it has none, like a notice of Postfix */
+    char envelope[SLOTSHARE_SENDER_MAX + 1]; /**< its name if it had no login and no local user */
+    enum loss loss;                          /**< why the name is only that of the envelope */
     /** For uid:NUMBER, the name of the user's host; "": the message is still in maildrop. */
     char host[SLOTSHARE_SENDER_MAX + 1];
     char address[INET6_ADDRSTRLEN]; /**< the farthest hop that is another host; "": none */
