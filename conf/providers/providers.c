@@ -135,3 +135,10 @@ bool providers_write_list(const struct conf *own, FILE *out, FILE *omitted) {
     }
     return true;
 }
+
+struct conf *providers_load_list(void) {
+    struct conf *list = NULL;
+    (void)conf_load_text("", providers_list, strlen(providers_list), /* node = */ "any", &list,
+                         /* errors = */ NULL);
+    return list;
+}

@@ -17,3 +17,6 @@
  * @return false: out of memory, or an entry of the built-in list cannot be parsed
  */
 bool providers_write_list(const struct conf *own, FILE *out, FILE *omitted);
+
+/** Parse the whole list. Free it with conf_free(). @return NULL: out of memory */
+struct conf *providers_load_list(void);

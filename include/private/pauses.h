@@ -1,0 +1,36 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/**
+ * The pauses of a segment (conf/overrides/pause.h), and the limits in force. This header is not
+ * installed, and only the programs of the same release may call its functions.
+ */
+#include <slotshare/slotshare.h>
+
+struct conf;
+struct conf_changes;
+
+/** An entry of a pause. Its texts are valid during the visit. */
+struct slotshare_pause_entry {
+    const char *counter;
+    int64_t until; /**< in seconds since 1970 */
+    const char *user, *reason;
+};
+
+/** Visit the entries that hold mail on this host now. On a member, one can come more than once,
+ * and then its latest version is first.
+ * @return SLOTSHARE_OK; SLOTSHARE_EDAMAGED: some may be missing */
+SLOTSHARE_API int
+slotshare_private_stat_pauses(slotshare *handle,
+                              void (*visit)(const struct slotshare_pause_entry *entry, void *arg),
+                              void *arg);
+
+/** Put entries in force, and remove those that are `over`, all in one step. On a member whose
+ * bridge is down, that needs slotshare_sign(), and concerns only this host.
+ * @param entries  their `ms` is the time that is left
+ * @return as slotshare_override_set() */
+SLOTSHARE_API int slotshare_private_change_pauses(slotshare *handle,
+                                                  const struct conf_changes *entries, char *text,
+                                                  size_t size);
+
+/** Read the limits in force, as ruleset_decompile() does. @return NULL: damaged, or no memory */
+SLOTSHARE_API struct conf *slotshare_private_read_config(slotshare *handle);

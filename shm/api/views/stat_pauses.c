@@ -1,0 +1,78 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * Read the pauses and the limits that are in force (include/private/pauses.h).
+ *
+ * A member's mail needs room in three rule sets: the ceiling, the pending one, and the one in
+ * force. So a pause holds for as long as any of them has it, even if it was resumed.
+ */
+#include "base/macros.h"
+#include "conf/overrides/pause.h"
+#include "conf/ruleset/ruleset.h"
+#include "include/private/pauses.h"
+#include "shm/api/handle.h"
+#include "shm/api/reload.h"
+#include "shm/limits/caps.h"
+
+/* Read the entries of one rule set. @return false: it is damaged */
+static bool read_entries(const struct segment *segment, const struct ruleset *rules,
+                         struct conf_changes *out) {
+    *out = (struct conf_changes){0};
+    if (rules->size == 0) {
+        return true;
+    }
+
+    const char *text = ruleset_summary(rules).changes;
+    const size_t size = strnlen(text, CONF_CHANGES_TEXT);
+    if (memmem(text, size, PAUSE_PREFIX, strlen(PAUSE_PREFIX)) == NULL) {
+        return true; /* thousands of other overrides would take long to parse */
+    }
+    if (conf_changes_parse(text, size, out) != 0) {
+        return false;
+    }
+
+    conf_changes_keep_pauses(out);
+    if (!segment_is_clustered(segment)) {
+        reload_drop_expired_overrides(out);
+    }
+    return true;
+}
+
+int slotshare_private_stat_pauses(slotshare *handle,
+                                  void (*visit)(const struct slotshare_pause_entry *entry,
+                                                void *arg),
+                                  void *arg) {
+    const struct segment *segment = &handle->segment;
+    const struct ruleset sets[] = {caps_ceiling_rules(segment), caps_pending_rules(segment),
+                                   segment_rules(segment, NULL)};
+    int result = SLOTSHARE_OK;
+
+    for (const struct ruleset *rules = sets; rules < sets + ARRAY_SIZE(sets); rules++) {
+        struct conf_changes changes;
+        if (!read_entries(segment, rules, &changes)) {
+            result = SLOTSHARE_EDAMAGED;
+        }
+
+        /* A library before 0.10.0 keeps the entries when it writes rules, but makes no limits. */
+        for (uint32_t i = 0; i < changes.overrides; i++) {
+            const struct conf_override *entry = &changes.override[i];
+            if (!entry->over &&
+                ruleset_has_named_limit(rules, entry->binding, CONF_NODE_MESSAGES)) {
+                visit(&(struct slotshare_pause_entry){.counter = entry->counter,
+                                                      .until = (int64_t)entry->until,
+                                                      .user = entry->note.user,
+                                                      .reason = entry->note.reason},
+                      arg);
+            }
+        }
+        conf_changes_free(&changes);
+    }
+    return result;
+}
+
+struct conf *slotshare_private_read_config(slotshare *handle) {
+    const struct ruleset rules = segment_rules(&handle->segment, NULL);
+    struct conf *conf = NULL;
+
+    (void)ruleset_decompile(&rules, &conf);
+    return conf;
+}
