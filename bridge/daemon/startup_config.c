@@ -19,6 +19,7 @@
 #include "bridge/daemon/driver/commit.h"
 #include "bridge/daemon/driver/override_list.h"
 #include "bridge/daemon/overrides/auto_join.h"
+#include "bridge/daemon/overrides/pause_store.h"
 #include "bridge/daemon/startup_config.h"
 
 enum { FIRST_EPOCH = 1 };
@@ -191,7 +192,11 @@ int daemon_choose_startup_configs(struct daemon *daemon, struct config_version *
     }
     configs->loaded_committed = configs->committed.conf != NULL && !found;
 
-    daemon_load_stored_changes(daemon);
+    struct conf_changes pauses;
+    daemon_pauses_load(daemon, &pauses);
+    daemon_load_stored_changes(daemon, &pauses);
+    conf_changes_free(&pauses);
+
     daemon_auto_join_start(daemon, file->conf);
     if (daemon_add_changes_to_config(daemon, file) != 0) {
         return text_format_error(error, error_size, "out of memory");

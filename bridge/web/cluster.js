@@ -7,6 +7,11 @@ const ofKind = (status, kind) => status.trouble.filter(entry => entry.kind === k
 function verdictOf(status) {
   const alarms = status.trouble.filter(entry => entry.level !== "note");
   const worst = alarms.find(entry => entry.level === "critical") ?? alarms[0] ?? ofKind(status, "blocked")[0];
+  const pauses = ofKind(status, "pause");
+  if (pauses.length > 0) {
+    const more = pauses.length > 1 ? ` (and ${pauses.length - 1} more)` : "";
+    return [`${pauses[0].what}${more}${worst ? `. ${LEVELS[worst.level]}: ${worst.what}` : ""}`, worst?.level === "critical" ? "critical" : "warning"];
+  }
   if (!worst) return [`OK. ${mailSentence(status.mail, ofKind(status, "mail-waits"))}`, "ok"];
   return [`${LEVELS[worst.level]}: ${worst.what}${alarms.length > 1 ? ` (and ${alarms.length - 1} more)` : ""}`, worst.level];
 }

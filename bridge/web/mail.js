@@ -43,6 +43,7 @@ function orMore(mail) {
 function forecastOf(row, mail) {
   if (row.state === "empty") return "–";
   if (row.state === "stuck") return make("b", {class: "critical"}, "stuck");
+  if (row.name.startsWith("limit:pause:")) return make("b", {class: "warning"}, "paused");
   if (row.state === "closed") return row.opens_at ? `${roughly(1000 * Math.max(0, row.opens_at - clock.now))} or more` : "unknown";
   return (row.empty_in_ms ?? null) === null ? "unknown" : roughly(row.empty_in_ms) + orMore(mail);
 }

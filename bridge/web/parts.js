@@ -126,6 +126,10 @@ const suffixText = suffix =>
 
 /* Split the name of a counter into what people call it, and the rest. */
 function nameOf(counter) {
+  const [, of, paused] = /^limit:pause:(from|to|mx|all):?([^,]*)/.exec(counter) ?? [];
+  if (of === "all") return {title: "all mail", rest: "paused", mail: "to anybody"};
+  if (of === "from") return {title: `sender ${paused}`, rest: "paused", mail: `of sender ${paused}`};
+  if (of) return {title: paused, rest: "paused", mail: `to ${paused}`};
   const parts = counter.split(",").map((part, i) => i > 0 && !part.includes(":") ? ["", suffixText(part)] : part.split(/:(.*)/s));
   const main = parts.find(([kind]) => kind === "sender") ?? parts.findLast(([kind]) => kind === "host" || kind === "domain") ?? parts[0];
   const words = ([kind, name]) => name === undefined ? kind : kind === "" ? name : `${kind} “${name}”`;

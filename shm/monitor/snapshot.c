@@ -23,6 +23,7 @@
 #include "conf/base/hash.h"
 #include "conf/base/sender.h"
 #include "shm/monitor/mail/reports.h"
+#include "shm/monitor/pauses.h"
 #include "shm/monitor/snapshot_mail.h"
 #include "shm/system/clock.h"
 
@@ -657,7 +658,8 @@ static void clear_rows(struct snapshot *out) {
     json_decref(out->answer);
     json_decref(out->without_slot);
     json_decref(out->mail);
-    out->answer = out->without_slot = out->mail = NULL;
+    json_decref(out->pauses);
+    out->answer = out->without_slot = out->mail = out->pauses = NULL;
 
     out->unserved_quota[0] = '\0';
 }
@@ -721,6 +723,7 @@ int snapshot_read(struct segment_reader *reader, const struct snapshot_choice *c
     /* Read what concerns the whole host, including the files beside the segment. */
     (void)slotshare_stat_blocked(reader->handle, visit_blocking_receiver, out);
     (void)slotshare_stat_paces(reader->handle, visit_pace, out);
+    out->pauses = pauses_read(reader->handle);
     for (int i = 0; i < SNAPSHOT_TABLES; i++) {
         (void)slotshare_stat_table(reader->handle, (enum slotshare_table)i, &out->table[i].used,
                                    &out->table[i].max);

@@ -22,7 +22,9 @@
 #include "bridge/daemon/base/members.h"
 #include "bridge/daemon/config/pending.h"
 #include "conf/backoff/policy.h"
+#include "conf/overrides/pause.h"
 #include "shm/monitor/bridge_reply.h"
+#include "shm/monitor/pauses.h"
 
 enum {
     LISTED_MAX = 1000,     /* rows in one reply */
@@ -110,7 +112,8 @@ static struct change_status status_of_live_override(const struct listing *listin
     if (problem != NULL) {
         return make_status("without effect", problem, "");
     }
-    if (changes_contain_override(&committed->changes, override)) {
+    if (conf_override_is_pause(override) ||
+        changes_contain_override(&committed->changes, override)) {
         return plain_status(CHANGE_IN_FORCE);
     }
     return status_of_uncommitted_change(listing, daemon_section_limit_in_force(daemon, override) ==
@@ -485,6 +488,27 @@ static json_t *describe_audit_entry(const json_t *entry) {
     return json_string(field_text(entry, "what"));
 }
 
+/* Word the row of an entry of a pause as the command that has made it. */
+static void reword_row_of_pause(json_t *row) {
+    const struct pause_name name = pause_name_of_counter(field_text(row, "of"));
+    if (name.kind == PAUSE_NONE) {
+        return;
+    }
+
+    const bool ends = field_equals(row, "kind", "clear");
+    const struct pause_words words = pause_words(&name);
+    set_field(row, "what", json_sprintf("%s %s", ends ? "resume" : "pause", words.text));
+    set_field(row, "kind", json_string(ends ? "pause-end" : "pause"));
+    set_field(row, "of", json_string(words.text));
+
+    (void)json_object_del(row, "counter");
+    (void)json_object_del(row, "from");
+    (void)json_object_del(row, "to");
+    if (ends || !pause_has_end(field_number(row, "until"))) {
+        (void)json_object_del(row, "until");
+    }
+}
+
 /* Make a row of the list. Copy only fields of the right type, because other members wrote them. */
 static json_t *make_output_row(const json_t *entry, const struct change_status *change_status) {
     static const char *const texts[] = {"of", "counter", "user", "reason", "reply", "how"};
@@ -507,6 +531,8 @@ static json_t *make_output_row(const json_t *entry, const struct change_status *
         json_t *number = json_object_get(entry, numbers[i]);
         (void)json_object_set(row, numbers[i], json_is_integer(number) ? number : NULL);
     }
+
+    reword_row_of_pause(row);
     return row;
 }
 
@@ -525,6 +551,23 @@ static bool is_same_edit(const json_t *later, const json_t *row) {
         }
     }
     return true;
+}
+
+/* Return whether the list has a row for the same command, because a pause has several entries. */
+static bool repeats_row_of_pause(const json_t *rows, const json_t *row) {
+    const bool is_of_pause =
+        field_equals(row, "kind", "pause") || field_equals(row, "kind", "pause-end");
+
+    for (size_t i = json_array_size(rows); is_of_pause && i > 0; i--) {
+        const json_t *later = json_array_get(rows, i - 1);
+        if (field_number(later, "at") - field_number(row, "at") > 1) {
+            return false;
+        }
+        if (is_same_edit(later, row)) {
+            return true;
+        }
+    }
+    return false;
 }
 
 static bool lacks_node(const json_t *nodes, const json_t *node) {
@@ -629,7 +672,7 @@ json_t *daemon_audit_query(void *daemon, int64_t since, const char *find) {
         }
         if (row == NULL) {
             left_out++;
-        } else if (!merge_into_identical_row(rows, row)) {
+        } else if (!repeats_row_of_pause(rows, row) && !merge_into_identical_row(rows, row)) {
             (void)json_array_append(rows, row);
         }
         json_decref(row);

@@ -256,6 +256,7 @@ static const struct {
     {"change", answer_change_request, .on_single_host = false},
     {"member-dead", answer_member_dead, .on_single_host = false},
     {"nodes", admin_answer_nodes, .on_single_host = true},
+    {"pauses", admin_answer_pauses, .on_single_host = true},
     {"quotas", admin_answer_quotas, .on_single_host = true},
     {"set-used", stated_usage_answer_begin, .on_single_host = true},
     {"set-used-result", stated_usage_answer_result, .on_single_host = true},

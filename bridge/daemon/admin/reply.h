@@ -14,6 +14,9 @@ void admin_add_status(struct daemon *daemon, json_t *reply);
  * total, and what the cluster waits for. */
 void admin_answer_nodes(struct daemon *daemon, const json_t *request, json_t *reply);
 
+/** Answer "pauses": see pauses_view.c. */
+void admin_answer_pauses(struct daemon *daemon, const json_t *request, json_t *reply);
+
 /** Answer "from" {"node": NAME}: all counters of a node. */
 void admin_answer_node_counters(struct daemon *daemon, const json_t *request, json_t *reply);
 

@@ -13,6 +13,7 @@
 #include "bridge/daemon/audit/write_internal.h"
 #include "conf/base/name.h"
 #include "conf/base/parser.h"
+#include "conf/overrides/pause.h"
 #include "shm/monitor/bridge_reply.h"
 #include "shm/monitor/format/override_json.h"
 
@@ -54,7 +55,7 @@ static bool has_stamp(const struct conf_override *override) {
 }
 
 static bool is_throttle(const struct conf_override *override) {
-    return override->counter[0] != '\0';
+    return override->counter[0] != '\0' && !conf_override_is_pause(override);
 }
 
 static enum override_origin origin_of_override(const struct conf_override *override) {
@@ -70,7 +71,7 @@ static enum override_origin origin_of_override(const struct conf_override *overr
 void daemon_audit_format_counter_name(const struct conf_override *override, char *out) {
     name_of_section_counter(override->scope, override->binding, override->name, override->option,
                             out);
-    if (is_throttle(override)) {
+    if (override->counter[0] != '\0') {
         memcpy(out, override->counter, sizeof override->counter);
     }
 }

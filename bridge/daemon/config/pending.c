@@ -62,6 +62,10 @@ static bool is_behind_cut_link(const struct daemon *daemon, const struct member 
            problem_list_find(problems, "cut-link", member->name, self) != NULL;
 }
 
+static bool cannot_store_state(const struct daemon *daemon, const struct member *member) {
+    return problem_list_find(&daemon->status.problems, "state", member->name, "") != NULL;
+}
+
 /* Return why a member delays the commit of the pending configuration; NULL: it does not.
  * @param own    this node's state in the commit
  * @param state  what the member's heartbeats have reported */
@@ -90,7 +94,8 @@ static const char *why_member_is_awaited(const struct daemon *daemon, const stru
     const bool is_ready =
         state->ready >= own->promised && state->ready_digest == own->pending_digest;
     if (own->promised != 0 && state->epoch < own->promised && !is_ready) {
-        return "drains";
+        return cannot_store_state(daemon, member) ? "cannot write its state: is its disk full?"
+                                                  : "drains";
     }
     return NULL;
 }

@@ -3,8 +3,8 @@
 /** This node's copy of the runtime changes, and how they are added to a configuration. */
 #include "bridge/daemon/internal.h"
 
-/** Start with the changes of the stored configurations. */
-void daemon_load_stored_changes(struct daemon *daemon);
+/** Start with the changes of the stored configurations, and with the stored entries of pauses. */
+void daemon_load_stored_changes(struct daemon *daemon, struct conf_changes *pauses);
 /** Copy the changes for sending, with the time left of each override. Free with
  * conf_changes_free(). @return 0; -1: out of memory. */
 int daemon_changes_snapshot(const struct daemon *daemon, struct conf_changes *out);

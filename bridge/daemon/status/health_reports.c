@@ -52,6 +52,10 @@ void health_reports_usage_of(const struct member *member, struct reported_usage 
     }
 }
 
+json_t *health_reports_pauses_of(const struct member *member) {
+    return json_object_get(member->report, "pauses");
+}
+
 /* Add the problems of a report, if its node does not hear exactly so many members. */
 static void add_problems_if_unheard_count_is(const json_t *report, size_t unheard,
                                              struct problem_list *out) {
@@ -160,19 +164,28 @@ static bool has_mail_of_all_members(const struct daemon *daemon) {
     return true;
 }
 
+/* Return the field "pauses" of this node's report. */
+static json_t *own_pauses_json(const struct daemon *daemon) {
+    json_t *pauses = sampler_copy_pauses(daemon->sampler);
+
+    set_field(pauses, "not_stored", text_json_if_nonempty(daemon->pauses.error));
+    return pauses;
+}
+
 static json_t *build_own_health_report(const struct daemon *daemon) {
     const struct status *status = &daemon->status;
 
     status_each_member(status, each) {
         if (each->contact == CONTACT_SELF) {
             /* clang-format off */
-            return json_pack("{s:o, s:o, s:b, s:i, s:i, s:b}",
+            return json_pack("{s:o, s:o, s:b, s:i, s:i, s:o*, s:b}",
                              "trouble", problems_to_json_array(&status->local,
                                                                /* with_text = */ false),
                              "unheard", silent_members_json(daemon),
                              "session", each->session,
                              "connections", each->usage.in_use,
                              "wants", each->usage.wants,
+                             "pauses", own_pauses_json(daemon),
                              "has_mail", has_mail_of_all_members(daemon));
             /* clang-format on */
         }

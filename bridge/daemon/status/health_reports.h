@@ -10,6 +10,7 @@
  *     session      whether it has a session with the coordinator
  *     connections  its open connections
  *     wants        its demand for connections
+ *     pauses       since 0.10.0, as from sampler_copy_pauses(), with "not_stored" after an error
  *     mail         since 0.4.0, the reports of the services that hold slots for its mail servers
  *
  * A message has reports by the names of their nodes: that of the sender, and those that a member
@@ -42,6 +43,9 @@ struct reported_usage {
 
 /** Get the usage in the report of a member. Without a report, *out stays as it is. */
 void health_reports_usage_of(const struct member *member, struct reported_usage *out);
+
+/** Return "pauses" of a member's report, which is not checked; NULL: there is none. */
+json_t *health_reports_pauses_of(const struct member *member);
 
 /** Add the problems that the listed members report. */
 void health_reports_add_problems(const struct status *status, struct problem_list *out);

@@ -17,6 +17,7 @@
 #include "bridge/daemon/config/pending.h"
 #include "bridge/daemon/internal.h"
 #include "bridge/daemon/status/health_reports.h"
+#include "conf/overrides/pause.h"
 
 enum { UNKNOWN = -1 }; /* in place of a number of slots */
 
@@ -172,7 +173,8 @@ void status_classify_members(struct daemon *daemon) {
 
 /* ---- overrides ---- */
 
-/* Append the overrides of the runtime changes that have not ended to status->override. */
+/* Append the overrides of the runtime changes that have not ended to status->override. Pauses are
+ * read from the segment instead (shm/monitor/pauses.h). */
 static void list_overrides(struct daemon *daemon) {
     struct status *status = &daemon->status;
     const struct conf *committed = daemon->configs.committed.conf;
@@ -181,7 +183,7 @@ static void list_overrides(struct daemon *daemon) {
     for (uint32_t i = 0; i < changes->overrides && i < CONF_OVERRIDES_CAPACITY; i++) {
         const struct conf_override *override = &changes->override[i];
         const bool is_throttle = override->counter[0] != '\0';
-        if (override->over) {
+        if (override->over || conf_override_is_pause(override)) {
             continue;
         }
 

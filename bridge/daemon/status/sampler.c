@@ -23,6 +23,7 @@
 #include "shm/monitor/health/clock_jump.h"
 #include "shm/monitor/health/host.h"
 #include "shm/system/clock.h"
+#include "shm/util/json_fields.h"
 #include "shm/util/periodic.h"
 
 enum {
@@ -51,6 +52,7 @@ struct sampler {
     struct problem_list cluster; /* the problems of all nodes, from the main loop */
     struct mail_reports mail; /* of the services that hold slots, until the main loop takes them */
     bool has_new_mail;
+    json_t *pauses; /* for sampler_copy_pauses() */
 };
 
 static void add_to_history(const struct slotshare_counter_stat *stat, void *history) {
@@ -134,12 +136,32 @@ static void add_lasting_host_problems(struct sampler *sampler) {
     }
 }
 
+/* Make the object of sampler_copy_pauses(). The ways of sending take a look at all processes, and
+ * matter only during a pause. */
+static json_t *describe_pauses(const struct snapshot *snapshot) {
+    json_t *until = json_object();
+    size_t i;
+    const json_t *pause;
+
+    json_array_foreach(snapshot->pauses, i, pause) {
+        (void)json_object_set_new(until, field_text(pause, "pause"),
+                                  json_integer(field_number(pause, "until")));
+    }
+
+    const bool needs_ways = json_object_size(until) > 0 && snapshot->segment.stat.clustered;
+    return json_pack("{s:o, s:o*}", "until", until, "ways",
+                     needs_ways ? host_list_ways_of_sending(snapshot) : NULL);
+}
+
 /* Store the problems of this pass for the main loop, and the reports of mail if they have changed.
  * @param old_mail_digest  the digest of the reports of mail before this pass */
 static void hand_results_to_main_loop(struct sampler *sampler, uint32_t old_mail_digest) {
     const struct snapshot *snapshot = &sampler->snapshot;
+    json_t *pauses = describe_pauses(snapshot);
 
     (void)pthread_mutex_lock(&sampler->lock);
+    json_decref(sampler->pauses);
+    sampler->pauses = pauses;
     problem_list_copy(&sampler->latest, &sampler->found);
     if (snapshot->reports.digest != old_mail_digest && snapshot->segment.stat.clustered) {
         mail_reports_copy(&sampler->mail, &snapshot->reports);
@@ -199,6 +221,17 @@ void sampler_get_problems(struct sampler *sampler, struct problem_list *out) {
         problem_list_copy(out, &sampler->latest);
         (void)pthread_mutex_unlock(&sampler->lock);
     }
+}
+
+json_t *sampler_copy_pauses(struct sampler *sampler) {
+    if (sampler == NULL) {
+        return NULL;
+    }
+
+    (void)pthread_mutex_lock(&sampler->lock);
+    json_t *copy = json_deep_copy(sampler->pauses);
+    (void)pthread_mutex_unlock(&sampler->lock);
+    return copy;
 }
 
 bool sampler_take_mail_reports(struct sampler *sampler, struct mail_reports *out) {

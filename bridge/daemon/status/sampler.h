@@ -29,6 +29,10 @@ struct sampler *sampler_start(const struct sampler_options *options);
  * @param sampler  NULL: do nothing */
 void sampler_get_problems(struct sampler *sampler, struct problem_list *out);
 
+/** Return a new object about the pauses that the last pass has seen in force: "until" has the end
+ * of each by its words, and "ways" is from host_list_ways_of_sending(). NULL: there was no pass */
+json_t *sampler_copy_pauses(struct sampler *sampler);
+
 /** Move the reports of the services that hold slots on this host to *out, and free its old ones.
  * @return false: the reports have not changed since the last call, or sampler is NULL */
 bool sampler_take_mail_reports(struct sampler *sampler, struct mail_reports *out);

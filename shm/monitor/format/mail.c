@@ -20,6 +20,7 @@
 #include "base/time_units.h"
 #include "conf/base/sender.h"
 #include "shm/monitor/mail/table.h"
+#include "shm/monitor/pauses.h"
 #include "shm/util/json_fields.h"
 #include "shm/util/text.h"
 
@@ -104,6 +105,8 @@ static void format_drain_time_cell(char cell[CELL_BYTES], const json_t *row) {
         (void)snprintf(cell, CELL_BYTES, "-");
     } else if (field_equals(row, "state", MAIL_STUCK)) {
         (void)snprintf(cell, CELL_BYTES, "STUCK");
+    } else if (counter_is_of_pause(field_text(row, "name"))) {
+        (void)snprintf(cell, CELL_BYTES, "PAUSED");
     } else if (field_equals(row, "state", MAIL_CLOSED) && has_number(row, "opens_at")) {
         (void)snprintf(cell, CELL_BYTES, "opens %s",
                        text_day_and_time(field_number(row, "opens_at")).text);
@@ -133,12 +136,16 @@ static int64_t refused_percent(const json_t *row) {
     return MIN(100, percent(row, "deferred_percent") + percent(row, "rejected_percent"));
 }
 
-/* Write the name of a row without "limit:", or "sender NAME". */
+/* Write the name of a row without "limit:", or "sender NAME", or the option of a pause. */
 static void set_line_name(struct line *line, const json_t *row) {
     static const char prefix[] = "limit:";
 
     const char *name = field_text(row, "name");
-    if (strncmp(name, prefix, strlen(prefix)) == 0) {
+    const struct pause_name pause = pause_name_of_counter(name);
+    const struct pause_words words = pause_words(&pause);
+    if (pause.kind == PAUSE_TO || pause.kind == PAUSE_ALL) {
+        name = words.text;
+    } else if (strncmp(name, prefix, strlen(prefix)) == 0) {
         name += strlen(prefix);
     }
 

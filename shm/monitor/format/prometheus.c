@@ -163,7 +163,7 @@ static void write_segment_info_metric(FILE *out, enum metrics_format format,
     fputs("} 1\n", out);
 }
 
-/* Replace the alarms about single senders by one of each kind that names nobody. */
+/* Replace the alarms and pauses of single senders by one of each kind that names nobody. */
 static void hide_senders(struct problem_list *problems) {
     size_t i = 0;
 
@@ -175,7 +175,10 @@ static void hide_senders(struct problem_list *problems) {
         }
 
         problem_remove(problems, &problems->row[i]);
-        if (row.level > PROBLEM_NOTE) {
+        if (strcmp(row.kind, PROBLEM_PAUSE) == 0) {
+            problem_add(problems, &(struct problem_facts){.kind = row.kind, .node = ""},
+                        "PAUSED: the mail of a sender");
+        } else if (row.level > PROBLEM_NOTE) {
             const struct problem_facts facts = {
                 .kind = row.kind, .level = row.level, .node = "", .since = row.since};
             problem_add(problems, &facts, "a sender has too much mail waiting");

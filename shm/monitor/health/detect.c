@@ -14,6 +14,7 @@
  *     add_slow_host_problems()          on request, without a status file
  *     problems_detect_in_segment()      unless status_file_is_enough(); repeats the first and third
  *     add_drained_node_notes()          always
+ *     add_pause_notes()                 always
  *     add_bridge_problems()             unless the bridge waits to start
  *
  * So a problem can be added twice. The list then keeps the texts of the first entry (what, cost,
@@ -39,6 +40,7 @@
 #include "shm/monitor/health/host.h"
 #include "shm/monitor/health/limit_problems.h"
 #include "shm/monitor/health/mail_problems.h"
+#include "shm/monitor/pauses.h"
 #include "shm/monitor/snapshot_mail.h"
 #include "shm/monitor/suggested_command.h"
 #include "shm/util/text.h"
@@ -339,6 +341,9 @@ static void add_idle_slots_problem(const json_t *found, struct problem_list *out
 static void add_counter_problems(const struct snapshot *snapshot, int64_t warn_after_ms,
                                  struct problem_list *out) {
     for (size_t i = 0; snapshot->from == NULL && i < snapshot->counters; i++) {
+        if (counter_is_of_pause(snapshot->counter[i].stat.name)) {
+            continue; /* see add_pause_notes() */
+        }
         if (snapshot->counter[i].held_since != 0 || snapshot->counter[i].overridden) {
             problem_add_for_limit(snapshot, &snapshot->counter[i], warn_after_ms, out);
         }
@@ -467,6 +472,39 @@ static void add_drained_node_notes(const struct snapshot *snapshot, struct probl
     }
 }
 
+static void add_pause_note(const json_t *pause, struct problem_list *out) {
+    char cost[PROBLEM_PART_MAX] = "";
+    char command[PROBLEM_PART_MAX] = "";
+    const struct problem_facts facts = {.kind = PROBLEM_PAUSE,
+                                        .node = "",
+                                        .about = field_text(pause, "counter"),
+                                        .cost = cost,
+                                        .advice = "to end the pause",
+                                        .command = command};
+    const struct pause_name name = pause_name_of_counter(facts.about);
+
+    FILE *text = fmemopen(cost, sizeof cost - 1, "w");
+    if (text != NULL) {
+        pause_write_circumstances(text, pause);
+        (void)fclose(text);
+    }
+    text = fmemopen(command, sizeof command - 1, "w");
+    if (text != NULL) {
+        pause_write_command(text, "resume", &name);
+        (void)fclose(text);
+    }
+    problem_add(out, &facts, "PAUSED: %s", field_text(pause, "pause"));
+}
+
+/* Each host has all pauses of the cluster, so these need not come from the status file. */
+static void add_pause_notes(const struct snapshot *snapshot, struct problem_list *out) {
+    size_t i;
+    const json_t *pause;
+    json_array_foreach(snapshot->pauses, i, pause) {
+        add_pause_note(pause, out);
+    }
+}
+
 /* Drained nodes and witnesses get no session. */
 static bool lacks_session(const struct snapshot *snapshot) {
     const struct slotshare_segment_stat *stat = &snapshot->segment.stat;
@@ -545,6 +583,7 @@ void problems_detect(const struct snapshot *snapshot, int64_t warn_after_ms,
         problems_detect_in_segment(snapshot, warn_after_ms, out);
     }
     add_drained_node_notes(snapshot, out);
+    add_pause_notes(snapshot, out);
     if (!bridge_waits_to_start) {
         add_bridge_problems(snapshot, out);
     }

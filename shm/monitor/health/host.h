@@ -18,6 +18,18 @@
 void host_check_mail_servers(const char *segment_path, const struct snapshot *snapshot,
                              struct problem_list *out);
 
+/**
+ * List the ways by which this host is known to send mail, for the answer of `slotshare pause`.
+ * Programs that use a library show only while they send, or not at all.
+ * @return a new array. An element has "name", such as "Postfix", WAY_GATE or WAY_BYPASS; "obeys",
+ *         whether it asks for slots; and for a mail server "relay" and "lifetime_s", if known
+ */
+json_t *host_list_ways_of_sending(const struct snapshot *snapshot);
+#define WAY_POSTFIX "Postfix"
+#define WAY_EXIM "Exim"
+#define WAY_GATE "the gate"
+#define WAY_BYPASS "a program" /**< that has SMTP connections without a slot */
+
 /** On a single host, add each configuration file that differs from the limits in force.
  * @param is_confined  the caller can be in a sandbox, which hides files outside /etc */
 void host_check_files(const struct snapshot *snapshot, bool is_confined, struct problem_list *out);

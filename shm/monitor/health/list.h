@@ -37,6 +37,8 @@ enum {
 /** Kinds whose `about` is a counter. */
 #define PROBLEM_WAITS "mail-waits"
 #define PROBLEM_OVERRIDE "override"
+/** The kind whose `about` is the counter of a pause's first entry. No bridge publishes it. */
+#define PROBLEM_PAUSE "pause"
 /** The kind whose `about` is the row of a sender. */
 #define PROBLEM_FLOOD "flood"
 /** The `about` of a "file-refused" that nobody has told the bridge to load. */

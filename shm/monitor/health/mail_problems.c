@@ -180,8 +180,7 @@ void problem_add_flood(struct problem_list *out, const char *counter, const char
     }
 
     (void)snprintf(sender, sizeof sender, "%.*s", (int)strcspn(sender_part, ","), sender_part);
-    suggested_command_format(command, sizeof command, "slotshare override set 0 --for 1d --sender",
-                             sender);
+    suggested_command_format(command, sizeof command, "slotshare pause --from", sender);
 
     const struct problem_facts facts = {.kind = PROBLEM_FLOOD,
                                         .level = PROBLEM_WARNING,

@@ -29,6 +29,7 @@
 #include "base/time_units.h"
 #include "conf/base/name.h"
 #include "conf/base/sender.h"
+#include "conf/overrides/pause_name.h"
 #include "shm/util/json_fields.h"
 #include "shm/util/text.h"
 
@@ -224,7 +225,8 @@ static void estimate_drain_time_of_row(struct merged_rows *rows, const struct ma
     }
 
     const int64_t bounces_at = report->time - reported->mail.oldest_s + lifetime_s;
-    row->outlives_queue |= lifetime_s > 0 && reported->opens_at > bounces_at;
+    row->outlives_queue |=
+        lifetime_s > 0 && reported->opens_at > bounces_at && !counter_is_of_pause(row->name);
 
     for (size_t i = 0; i < reported->rates; i++) {
         apply_rate_limit(rows, row, report, &reported->rate[i]);

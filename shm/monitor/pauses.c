@@ -1,0 +1,74 @@
+/* SPDX-License-Identifier: MIT */
+/* Collect the entries of each pause into one element of a list, and word it: see pauses.h. */
+#include "shm/monitor/pauses.h"
+
+#include <time.h>
+
+#include "base/time_units.h"
+#include "include/private/pauses.h"
+#include "shm/monitor/suggested_command.h"
+#include "shm/util/json_fields.h"
+#include "shm/util/text.h"
+
+const json_t *pauses_find(const json_t *pauses, const struct pause_name *name) {
+    const struct pause_words words = pause_words(name);
+    size_t i;
+    const json_t *pause;
+
+    json_array_foreach(pauses, i, pause) {
+        if (field_equals(pause, "pause", words.text)) {
+            return pause;
+        }
+    }
+    return NULL;
+}
+
+static void add_pause(const struct slotshare_pause_entry *entry, void *pauses) {
+    const struct pause_name name = pause_name_of_counter(entry->counter);
+    if (pauses_find(pauses, &name) != NULL) {
+        return;
+    }
+
+    /* clang-format off */
+    (void)json_array_append_new(pauses, json_pack("{s:o, s:o, s:I, s:o, s:o}",
+        "pause", text_to_json_string(pause_words(&name).text),
+        "counter", text_to_json_string(entry->counter),
+        "until", (json_int_t)entry->until,
+        "user", text_to_json_string(entry->user),
+        "reason", text_to_json_string(entry->reason)));
+    /* clang-format on */
+}
+
+json_t *pauses_read(slotshare *handle) {
+    json_t *pauses = json_array();
+    (void)slotshare_private_stat_pauses(handle, add_pause, pauses);
+    return pauses;
+}
+
+bool pause_has_end(int64_t until) {
+    enum { SHOWN_DAYS = 300 };
+    return until < time(NULL) + (int64_t)SHOWN_DAYS * DAY_S;
+}
+
+void pause_write_circumstances(FILE *out, const json_t *pause) {
+    const int64_t until = field_number(pause, "until");
+    const char *user = field_text(pause, "user");
+    const char *reason = field_text(pause, "reason");
+
+    if (pause_has_end(until)) {
+        fprintf(out, "until %s, ", text_day_and_time(until).text);
+    }
+    fprintf(out, "by %s", *user != '\0' ? user : "an operator");
+    if (*reason != '\0') {
+        fprintf(out, ": %s", reason);
+    }
+}
+
+void pause_write_command(FILE *out, const char *verb, const struct pause_name *name) {
+    fprintf(out, "slotshare %s", verb);
+    if (name->kind == PAUSE_ALL) {
+        fprintf(out, " --%s", pause_option(name));
+    } else {
+        suggested_command_write_option(out, pause_option(name), name->value);
+    }
+}

@@ -1,0 +1,29 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/** The pauses that hold mail on this host (conf/overrides/pause.h), in the operator's words. */
+#include <jansson.h>
+#include <stdio.h>
+
+#include <slotshare/slotshare.h>
+
+#include "conf/overrides/pause_name.h"
+
+/**
+ * Read the pauses of a segment.
+ * @return a new array. Each element has "pause", such as "--from bob"; "counter", that of its first
+ *         entry; "until", in seconds since 1970; "user" and "reason". NULL: out of memory
+ */
+json_t *pauses_read(slotshare *handle);
+
+/** Return the element of this pause; NULL: there is none. The array need not be trusted. */
+const json_t *pauses_find(const json_t *pauses, const struct pause_name *name);
+
+/** Return whether the end of a pause is near enough to be shown. One without --for lasts a year. */
+bool pause_has_end(int64_t until);
+
+/** Write "until 18:07, by root: hacked" of an element. */
+void pause_write_circumstances(FILE *out, const json_t *pause);
+
+/** Write a command such as "slotshare resume --from bob", quoted for a shell.
+ * @param verb  "pause" or "resume" */
+void pause_write_command(FILE *out, const char *verb, const struct pause_name *name);
