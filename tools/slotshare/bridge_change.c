@@ -112,7 +112,7 @@ static void print_stage_of_change(const json_t *pending) {
     if (text_terminal_width(stdout) <= 0) {
         puts(is_promised ? "promised" : "proposed");
     } else if (is_promised) {
-        puts("promised: the hosts agree, and some are finishing their open connections");
+        puts("promised: the hosts agree, and some are not ready yet");
     } else {
         puts("proposed: not all hosts have agreed yet");
     }

@@ -14,6 +14,7 @@
 #include <stdlib.h>
 #include <unistd.h>
 
+#include "include/private/pauses.h"
 #include "tools/slotshare/commands.h"
 #include "tools/slotshare/live_members.h"
 
@@ -130,4 +131,14 @@ struct conf *config_file_load_active(const struct bridge_client *client) {
     char path[PATH_MAX];
     config_file_find_active(client, path, sizeof path);
     return path[0] != '\0' ? load_file(path) : NULL;
+}
+
+struct conf *config_read_in_force(const struct bridge_client *client) {
+    struct segment_reader source = {.name = client->name, .directory = client->directory};
+    struct slotshare_segment_stat stat;
+
+    const bool has_segment = segment_reader_stat(&source, &stat) == SLOTSHARE_OK;
+    struct conf *conf = has_segment ? slotshare_private_read_config(source.handle) : NULL;
+    segment_reader_close(&source);
+    return has_segment ? conf : config_file_load_active(client);
 }

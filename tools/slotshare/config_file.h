@@ -28,3 +28,8 @@ struct conf *load_file(const char *path);
 
 /** Load the file that has the limits of a segment. @return as load_file(); NULL: it is not known */
 struct conf *config_file_load_active(const struct bridge_client *client);
+
+/** Read the limits that are in force, without their overrides, whatever the file says now. The
+ * result lacks [node] and [cluster]. Before there is a segment, load the file instead.
+ * @return as config_file_load_active() */
+struct conf *config_read_in_force(const struct bridge_client *client);

@@ -8,8 +8,9 @@
  *   drain     a node that takes no new slots
  *
  * The list is an object with the arrays "overrides" (which include throttles) and "drained" (the
- * names of nodes), "drained_by" (the user and reason for each of those names), and "paces" if
- * there are any. The bridge's answer to "status" has its "changes" in the same form.
+ * names of nodes), "drained_by" (the user and reason for each of those names), and "paces" and
+ * "pauses" (shm/monitor/pauses.h) if there are any.
+ * The bridge's answer to "status" has its "changes" in the same form.
  */
 #include "tools/slotshare/override_list.h"
 
@@ -21,8 +22,10 @@
 
 #include "base/macros.h"
 #include "conf/base/sender.h"
+#include "conf/overrides/pause.h"
 #include "conf/ruleset/describe.h"
 #include "shm/monitor/format/override_json.h"
+#include "shm/monitor/pauses.h"
 #include "tools/slotshare/commands.h"
 
 enum { FORMAT_VERSION = 1 };
@@ -116,6 +119,12 @@ int changes_read(slotshare *handle, struct conf_changes *out) {
         result = SLOTSHARE_EDAMAGED;
     }
 
+    for (uint32_t i = result == SLOTSHARE_OK ? out->overrides : 0; i > 0; i--) {
+        if (conf_override_is_pause(&out->override[i - 1])) {
+            conf_override_remove(out, &out->override[i - 1]);
+        }
+    }
+
     free(text);
     return result;
 }
@@ -173,6 +182,10 @@ int changes_list(slotshare *handle, const json_t *status, json_t **out) {
         *out = runtime_changes_to_json(&changes);
         add_uncommitted_changes(*out, status);
         (void)slotshare_stat_paces(handle, add_pace, *out);
+
+        json_t *pauses = pauses_read(handle);
+        (void)json_object_set(*out, "pauses", json_array_size(pauses) > 0 ? pauses : NULL);
+        json_decref(pauses);
     }
     conf_changes_free(&changes);
     return result;

@@ -20,8 +20,8 @@ void print_override(FILE *out, const char *before, const json_t *override);
 /** Write a clause about whose mail is delayed by one of the "paces" of changes_list(). */
 void write_mail_delayed_by_pace(FILE *out, const json_t *pace);
 
-/** Read the overrides and drained nodes of a segment. Free them with conf_changes_free(), also
- * after an error. @return as slotshare_changes() */
+/** Read the overrides and drained nodes of a segment, without the entries of pauses. Free them with
+ * conf_changes_free(), also after an error. @return as slotshare_changes() */
 int changes_read(slotshare *handle, struct conf_changes *out);
 
 /** List the overrides and drained nodes, as 'slotshare override list --json' does. Those that the

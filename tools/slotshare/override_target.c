@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Resolve the NAME of `slotshare override` to a section of the file in force, and print what the
+ * Resolve the NAME of `slotshare override` to a section of the limits in force, and print what the
  * operator should know about that section.
  *
  * NAME is looked for in this order, and the first step that finds something decides:
@@ -23,9 +23,11 @@
 #include "conf/base/name.h"
 #include "conf/base/parser.h"
 #include "conf/base/sender.h"
+#include "shm/monitor/suggested_command.h"
 #include "tools/slotshare/bridge_client.h"
 #include "tools/slotshare/config_file.h"
 #include "tools/slotshare/mx_lookup.h"
+#include "tools/slotshare/stops.h"
 
 enum { CANDIDATES_MAX = 10 };
 
@@ -181,10 +183,19 @@ static void print_no_such_limit(const char *program, const struct conf *conf, co
     print_candidates(&all);
 }
 
+/* The domain of an address would be taken for a receiver, and stop the mail to it. */
+static void refuse_address(const struct bridge_client *client, const char *address) {
+    print_line(stderr,
+               "%s: %s is an address, so nothing has changed. To change the limit of that sender, "
+               "write --sender before it. To stop its mail:",
+               client->program, address);
+    stops_print_pause_command(stderr, client, "from", address);
+}
+
 int override_find_section(const struct bridge_client *client, const char *name, const char *server,
                           enum conf_option option, struct conf_limit *out) {
     struct candidates found = {.count = 0};
-    struct conf *conf = config_file_load_active(client);
+    struct conf *conf = config_read_in_force(client);
     if (conf == NULL) {
         fprintf(stderr,
                 "%s: no valid file is in force to look the name up in: use --limit, --domain or "
@@ -197,6 +208,11 @@ int override_find_section(const struct bridge_client *client, const char *name, 
     const bool is_receiver = strchr(name, '.') != NULL &&
                              name_normalize_domain(name, out->name, SLOTSHARE_DOMAIN_MAX) > 0;
     add_sections_of_name(conf, name, &found);
+    if (found.count == 0 && strchr(name, '@') != NULL) {
+        refuse_address(client, name);
+        conf_free(conf);
+        return is_receiver ? EX_USAGE : EX_CONFIG;
+    }
     if (found.count == 0 && is_receiver) {
         add_sections_of_best_mx_hosts(client->program, conf, out->name, server, option, &found);
     }
@@ -225,7 +241,7 @@ void override_print_change(const struct bridge_client *client,
     char header[CONF_SECTION_TEXT];
     const struct conf_limit section = conf_override_to_limit(override);
 
-    struct conf *conf = config_file_load_active(client);
+    struct conf *conf = config_read_in_force(client);
     const struct conf_limit *old = NULL;
     if (conf != NULL) {
         old = section_find(conf, conf->limits, &section);
@@ -240,7 +256,7 @@ void override_print_change(const struct bridge_client *client,
 }
 
 void override_suggest_limits(const struct bridge_client *client, const char *name) {
-    struct conf *conf = config_file_load_active(client);
+    struct conf *conf = config_read_in_force(client);
     struct candidates found = {.count = 0};
     if (conf == NULL) {
         return;
@@ -296,7 +312,7 @@ void override_warn_of_unknown_name(const struct bridge_client *client, const cha
 
     struct conf *conf = NULL;
     if (search.has_any_binding && !search.found && !is_sender) {
-        conf = config_file_load_active(client);
+        conf = config_read_in_force(client);
     }
 
     bool is_unknown;

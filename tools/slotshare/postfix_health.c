@@ -10,7 +10,6 @@
  */
 #include "tools/slotshare/postfix_health.h"
 
-#include <limits.h>
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
@@ -18,25 +17,6 @@
 #include "shm/monitor/bridge_reply.h"
 #include "shm/monitor/health/host.h"
 #include "tools/slotshare/subprocess.h"
-
-/* Run `slotshare SERVER __problems`, and return its entries, or NULL if that has failed. */
-static json_t *run_mta_problems_subcommand(const char *server) {
-    char own_path[PATH_MAX] = "";
-    pid_t child;
-    if (readlink("/proc/self/exe", own_path, sizeof own_path - 1) <= 0) {
-        return NULL;
-    }
-
-    FILE *output =
-        subprocess_open((const char *const[]){own_path, server, "__problems", NULL}, &child);
-    if (output == NULL) {
-        return NULL;
-    }
-
-    json_t *answer = json_loadf(output, 0, NULL);
-    (void)subprocess_close(output, child);
-    return answer;
-}
 
 /* Return whether the list has this warning of the watcher. The watcher reports its warnings itself,
  * unless it cannot open the segment. */
@@ -69,7 +49,7 @@ static bool is_redundant(const json_t *entry, const struct problem_list *problem
 
 static void add_problems_of_mail_server(const char *server, bool lacks_segment,
                                         struct problem_list *out) {
-    json_t *entries = run_mta_problems_subcommand(server);
+    json_t *entries = subprocess_ask_own_command(server, "__problems");
 
     /* As root, the subcommand has asked the holder, so its answer replaces the one in the list. */
     const bool is_on = problem_list_find(out, server, out->node, PROBLEM_NOT_ON) == NULL;

@@ -30,6 +30,7 @@
 #include "tools/slotshare/bridge_client.h"
 #include "tools/slotshare/config_file.h"
 #include "tools/slotshare/override_list.h"
+#include "tools/slotshare/stops.h"
 #include "tools/slotshare/subprocess.h"
 
 /* Return the sender of an identity that has no binding: the text after its comma. */
@@ -145,14 +146,15 @@ static bool limit_names_sender_within(const struct conf *conf, const struct conf
     return false;
 }
 
-/* Return whether this sender is the only name that the limit lists, apart from aliases. */
+/* Return whether this sender is the only name that the limit lists. A local user is listed twice,
+ * by number and by name. */
 static bool limit_lists_only(const struct conf *conf, const struct conf_limit *limit,
                              const char *sender) {
     unsigned name_count = 0;
     bool is_listed = false;
 
     for (uint32_t i = limit->selector; i < limit->selector + limit->selectors; i++) {
-        if (!conf->selector[i].is_alias) {
+        if (!sender_names_user(conf->selector[i].name)) {
             name_count++;
         }
         if (strcmp(conf->selector[i].name, sender) == 0) {
@@ -284,10 +286,9 @@ static const struct conf_limit *find_section_covering_sender(const struct conf *
     return NULL;
 }
 
-/* Suggest a [limit] that counts each sender. Its rate delays nobody, and its window is too short
- * for a quota that must be stored. */
-static void print_limit_to_add(const struct bridge_client *client, const struct conf *conf,
-                               const char *sender) {
+/* Suggest a pause, and a [limit] that counts each sender. Its rate delays nobody, and its window is
+ * too short for a quota that must be stored. */
+static void print_limit_to_add(const struct bridge_client *client, const char *sender) {
     const char *count_per = *sender == '*' ? "sender_domain" : "sender";
     char path[PATH_MAX];
     char reload[PROBLEM_PART_MAX];
@@ -295,15 +296,17 @@ static void print_limit_to_add(const struct bridge_client *client, const struct 
     config_file_find_active(client, path, sizeof path);
     problem_write_reload_command(path, reload);
 
+    fputs("To stop all its mail now:\n", stderr);
+    stops_print_pause_command(stderr, client, "from", sender);
     fprintf(stderr,
-            "To stop or slow all mail of any one sender, add these lines to the file:\n"
+            "To override the limit of any one sender, add these lines to the file:\n"
             "    [limit \"each_%s\"]\n"
             "    count_per = %s\n"
             "    message_rate = 10000/1s\n"
             "Load it, and then repeat this command:\n"
             "    %s",
-            count_per, count_per, conf->clustered ? "slotshare reload --all" : reload);
-    if (conf->clustered) {
+            count_per, count_per, client->is_single_host ? reload : "slotshare reload --all");
+    if (!client->is_single_host) {
         suggested_command_write_segment(stderr, client->name, client->directory);
     }
     fputc('\n', stderr);
@@ -315,9 +318,9 @@ static void print_how_to_stop_sender(const struct bridge_client *client, const s
     const struct conf_limit *shared = find_section_covering_sender(
         conf, sender, &(struct slotshare_section){0}, /* alone = */ false);
 
-    print_limit_to_add(client, conf, sender);
+    print_limit_to_add(client, sender);
     if (shared != NULL) {
-        print_line(stderr, "Or stop it now, together with the other senders of [limit \"%s\"]:",
+        print_line(stderr, "Or stop it together with the other senders of [limit \"%s\"]:",
                    name_of_limit(shared));
         fputs("    slotshare override set 0", stderr);
         suggested_command_write_option(stderr, "limit", name_of_limit(shared));
@@ -367,11 +370,11 @@ static void print_no_limit_counts(const struct bridge_client *client, const stru
     }
 }
 
-static void warn_of_partial_stop(const struct bridge_client *client, const struct conf *conf,
-                                 const struct conf_limit *limit, const char *sender) {
+static void warn_of_partial_stop(const struct bridge_client *client, const struct conf_limit *limit,
+                                 const char *sender) {
     print_line(stderr, "warning: [limit \"%s\"] counts only some mail of %s, and the rest goes on",
                name_of_limit(limit), sender);
-    print_limit_to_add(client, conf, sender);
+    print_limit_to_add(client, sender);
 }
 
 static bool is_login_or_local_user(const char *sender) {
@@ -423,7 +426,7 @@ static int choose_limit(const struct bridge_client *client, slotshare *handle,
     }
 
     if (action == SENDER_STOP && is_free_choice && !limit_counts_all_mail_of(conf, best, sender)) {
-        warn_of_partial_stop(client, conf, best, sender);
+        warn_of_partial_stop(client, best, sender);
     }
     if (action == SENDER_STOP && is_login_or_local_user(sender)) {
         warn_of_lost_logins(client);
@@ -454,7 +457,7 @@ int sender_find_counter(const struct command *self, const struct bridge_client *
     int status = open_segment(client, /* read_only = */ true, &handle);
     struct conf *conf = NULL;
     if (status == EX_OK) {
-        conf = config_file_load_active(client);
+        conf = config_read_in_force(client);
     }
 
     if (conf != NULL) {

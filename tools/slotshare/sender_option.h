@@ -26,7 +26,7 @@ enum sender_action { SENDER_STOP, SENDER_SLOW, SENDER_CLEAR };
 
 /**
  * Complete the names of an override with the [limit] and the rate that count this sender by itself:
- * one of its counters, or a whole section that lists no other sender. If no valid file is in force,
+ * one of its counters, or a whole section that lists no other sender. If the limits cannot be read,
  * the names must have the limit and the rate already, and those stay as they were typed.
  *
  * @param sender  as typed; *@DOMAIN for count_per = sender_domain

@@ -55,3 +55,20 @@ bool subprocess_close(FILE *output, pid_t child) {
     (void)fclose(output);
     return waitpid(child, &status, 0) == child && status == 0;
 }
+
+json_t *subprocess_ask_own_command(const char *script, const char *command) {
+    char own_path[PATH_MAX] = "";
+    pid_t child;
+    if (readlink("/proc/self/exe", own_path, sizeof own_path - 1) <= 0) {
+        return NULL;
+    }
+
+    FILE *output = subprocess_open((const char *const[]){own_path, script, command, NULL}, &child);
+    if (output == NULL) {
+        return NULL;
+    }
+
+    json_t *answer = json_loadf(output, 0, NULL);
+    (void)subprocess_close(output, child);
+    return answer;
+}

@@ -2,6 +2,7 @@
 #pragma once
 /** Read the output of another program. No shell is involved, because no program of ours may be able
  * to start one. */
+#include <jansson.h>
 #include <stdbool.h>
 #include <stdio.h>
 #include <sys/types.h>
@@ -16,3 +17,7 @@ FILE *subprocess_fork(int (*run)(const void *data), const void *data, pid_t *chi
 
 /** Close its output, and wait for its end. @return false: it has failed */
 bool subprocess_close(FILE *output, pid_t child);
+
+/** Run a private command of a script, such as `slotshare postfix __problems`.
+ * @return the JSON that it has printed; NULL: it has failed */
+json_t *subprocess_ask_own_command(const char *script, const char *command);

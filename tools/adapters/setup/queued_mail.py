@@ -1,8 +1,11 @@
 # SPDX-License-Identifier: MIT
-"""'list' and 'delete' of 'slotshare postfix' and 'slotshare exim': the queued mail of one sender, as the limits count it."""
+"""'list' and 'delete' of 'slotshare postfix' and 'slotshare exim': the queued mail of one sender, as the limits count it.
+Also what these scripts know for 'slotshare pause', and say about pauses."""
 from __future__ import annotations
 
 import collections
+import contextlib
+import json
 import os
 import pwd
 import re
@@ -22,6 +25,7 @@ IDS_AT_ONCE, PASSES = 1000, 4
 POSTFIX_QUEUES = "maildrop", "incoming", "active", "deferred", "hold"
 # The *origin* of a local user's mail is this, or NAME[ADDRESS]: clones can have one name, and hosts behind NAT one address.
 LOCAL = "local"
+ANYBODY = ""  # selects each message that has a sender
 
 
 class Selection(NamedTuple):
@@ -29,11 +33,17 @@ class Selection(NamedTuple):
     origin: str = ""  # the value of --origin
 
 
+class Message(NamedTuple):
+    origin: str
+    sender: str  # for whom it counts, if it was selected by the sender ANYBODY
+    envelope: str  # its envelope sender, as from:ADDRESS
+
+
 class Queue(Protocol):
     label: str  # follows each ID in a list
 
-    def find(self, sender: str) -> dict[str, str]:
-        """Return the ID and the origin of each of the sender's messages."""
+    def find(self, sender: str) -> dict[str, Message]:
+        """Return the sender's messages by their IDs."""
 
     def delete(self, ids: list[str]) -> str:
         """Return the mail server's last words."""
@@ -44,14 +54,15 @@ def feed(command: Sequence[str], data: bytes, directory: str | None = None) -> s
                           env={**os.environ, "PATH": mailserver.search_path()})
 
 
-def select(items: Iterable[bytes], *operands: str, directory: str | None = None) -> dict[int, str]:
+def select(items: Iterable[bytes], *operands: str, directory: str | None = None) -> dict[int, Message]:
     """See sender_select.h."""
     done = feed([f"{mailserver.BIN}/slotshare", "__select", *operands], b"".join(item + b"\0" for item in items), directory)
     if done.returncode != 0:
         raise Failure(USAGE if done.returncode == USAGE else UNAVAILABLE, done.stderr.decode(errors="replace").strip())
 
     lines = (line.split("\t") for line in done.stdout.decode().splitlines())
-    return {int(number): f"{name}[{address}]" if name and address else LOCAL for number, name, address in lines}
+    return {int(number): Message(f"{host}[{address}]" if host and address else LOCAL, sender, envelope)
+            for number, host, address, sender, envelope in lines}
 
 
 def files_below(directory: str) -> list[str]:
@@ -63,22 +74,34 @@ class PostfixQueue:
         self.config, self.trust, self.label = config, trust, label
         self.directory, self.owner = mailserver.must("postconf", "-c", config, "-xh", "queue_directory", "mail_owner").splitlines()
 
-    def find(self, sender: str) -> dict[str, str]:
+    def find(self, sender: str) -> dict[str, Message]:
         """Postfix moves files between its queues meanwhile, so each pass reads those that the earlier ones have missed."""
-        found: dict[str, str] = {}
+        found: dict[str, Message] = {}
         read: set[str] = set()
         for _ in range(PASSES):
             paths = [path for queue in POSTFIX_QUEUES for path in files_below(os.path.join(self.directory, queue))
                      if os.path.basename(path) not in read]
             numbers = select(map(os.fsencode, paths), sender, str(pwd.getpwnam(self.owner).pw_uid), self.trust,
                              directory=self.directory)
-            found.update({os.path.basename(paths[number]): origin for number, origin in numbers.items()})
+            found.update({os.path.basename(paths[number]): message for number, message in numbers.items()})
             read.update(os.path.basename(path) for path in paths if os.path.exists(path))
         return found
 
     def delete(self, ids: list[str]) -> str:
         done = feed(["postsuper", "-c", self.config, "-d", "-"], os.fsencode("".join(f"{name}\n" for name in ids)))
         return done.stderr.decode(errors="replace")
+
+
+def without_login(address: bytes) -> bytes:
+    user, _, domain = address.rpartition(b"@")
+    return address and b"from:" + re.sub(rb"[+=].*", b"", user)[:64] + b"@" + domain[:128]
+
+
+def exim_envelope(path: str) -> str:
+    with contextlib.suppress(FileNotFoundError), open(path, "rb") as header:
+        lines = [header.readline() for _ in range(3)]
+        return without_login(lines[2].strip(b"<>\n")).decode(errors="replace")
+    return ""
 
 
 def exim_sender(header: BinaryIO, exim_uid: int) -> bytes:
@@ -98,8 +121,7 @@ def exim_sender(header: BinaryIO, exim_uid: int) -> bytes:
         return b"" if not address and int(uid) in (0, exim_uid) else b"uid:" + uid
     if login := options.get(b"auth_id"):
         return login[:200]
-    user, _, domain = address.rpartition(b"@")
-    return address and b"from:" + re.sub(rb"[+=].*", b"", user)[:64] + b"@" + domain[:128]
+    return without_login(address)
 
 
 class EximQueue:
@@ -114,9 +136,10 @@ class EximQueue:
         except FileNotFoundError:
             return b""
 
-    def find(self, sender: str) -> dict[str, str]:
+    def find(self, sender: str) -> dict[str, Message]:
         paths = [path for path in files_below(self.directory) if path.endswith("-H")]
-        return {os.path.basename(paths[number]).removesuffix("-H"): LOCAL for number in select(map(self.sender_of, paths), sender)}
+        return {os.path.basename(paths[number]).removesuffix("-H"): message._replace(envelope=exim_envelope(paths[number]))
+                for number, message in select(map(self.sender_of, paths), sender).items()}
 
     def delete(self, ids: list[str]) -> str:
         return "\n".join(mailserver.call(*self.command, "-Mrm", *ids[first:first + IDS_AT_ONCE])[1]
@@ -130,7 +153,7 @@ def exim_queues(program: str, spool: str, user: str) -> list[EximQueue]:
 
 
 def find(queue: Queue, selection: Selection) -> dict[str, str]:
-    return {name: origin for name, origin in queue.find(selection.sender).items() if selection.origin in ("", origin)}
+    return {name: found.origin for name, found in queue.find(selection.sender).items() if selection.origin in ("", found.origin)}
 
 
 def only_origin(selection: Selection, queues: Sequence[Queue]) -> str | None:
@@ -150,7 +173,7 @@ def delete_all(queue: Queue, sender: str, origin: str) -> int:
     """Look again until nothing is found, because messages move, and come back from a filter. Return their number."""
     deleted: set[str] = set()
     for _ in range(ROUNDS):
-        if not (ids := {name for name, found in queue.find(sender).items() if found == origin}):
+        if not (ids := {name for name, found in queue.find(sender).items() if found.origin == origin}):
             return len(deleted)
         answer = queue.delete(sorted(ids)).strip().rpartition("\n")[2]
         deleted |= ids
@@ -195,6 +218,8 @@ def run(command: str, selection: Selection, queues: Sequence[Queue]) -> int:
         origin = only_origin(selection, queues)
         count = sum(delete_all(queue, selection.sender, origin) for queue in queues if origin is not None)
         print(f"deleted {count} message{'s' * (count != 1)} of {sender}")
+        if mailserver.has_cluster(mailserver.usual_config()):
+            print("note: the other hosts still have their mail of that sender. Repeat this command on each", file=sys.stderr)
     else:
         lines = [f"{name} {queue.label}".rstrip() + "\n" for queue in queues for name in sorted(find(queue, selection))]
         count = len(lines)
@@ -203,3 +228,23 @@ def run(command: str, selection: Selection, queues: Sequence[Queue]) -> int:
     if count == 0:
         print(f"note: no queued mail counts for {sender}. Mail without a login counts as uid:USER or from:ADDRESS", file=sys.stderr)
     return 0
+
+
+def print_senders(queues: Sequence[Queue], lost_logins: Sequence[str] = ()) -> int:
+    """See tools/slotshare/pause/queue.c."""
+    mailserver.need_root()
+    counts = collections.Counter((found.sender, found.envelope) for queue in queues for found in queue.find(ANYBODY).values())
+    mail = [{"sender": sender, "envelope": envelope, "count": count} for (sender, envelope), count in counts.most_common()]
+    print(json.dumps({"mail": mail, "lost_logins": list(lost_logins)}))
+    return 0
+
+
+def warn_of_ended_stops(server: str) -> bool:
+    """For 'off'. Return whether there are any."""
+    status, stops = mailserver.call(f"{mailserver.BIN}/slotshare", "__stops")
+    if status != 0 or not stops:
+        return False
+
+    print(f"warning: without slotshare, {server} on this host also sends the mail that these have held:",
+          *stops.splitlines(), sep="\n  ", flush=True)
+    return True

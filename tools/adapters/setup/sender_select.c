@@ -5,7 +5,8 @@
  * The input is a list of items, each of which ends with a NUL. With one operand, an item is the
  * sender of a message. With three, it is the path of a Postfix queue file, and the further operands
  * are those of struct own_hops. For each match, the output has a line with the item's index from 0,
- * and the host and the address of struct postfix_sender, separated by tabs. */
+ * and the host, address, name and envelope of struct postfix_sender, separated by tabs. The SENDER
+ * "" matches each message that has one. */
 #include "tools/slotshare/sender_select.h"
 
 #include <errno.h>
@@ -60,11 +61,11 @@ static int refuse_sender(const char *operand, bool is_unknown_user) {
 
 int select_by_sender(int argc, char **argv) {
     enum { SENDER, MAIL_OWNER, TRUST }; /* the operands */
-    char wanted[SLOTSHARE_SENDER_MAX + 1];
+    char wanted[SLOTSHARE_SENDER_MAX + 1] = "";
     char user_buffer[SLOTSHARE_SENDER_MAX + 1];
 
     const char *name = sender_resolve_user(argv[SENDER], user_buffer);
-    if (name == NULL || name_normalize_listed_sender(name, wanted) <= 0) {
+    if (name == NULL || (*name != '\0' && name_normalize_listed_sender(name, wanted) <= 0)) {
         return refuse_sender(argv[SENDER], /* is_unknown_user = */ name == NULL);
     }
 
@@ -89,8 +90,9 @@ int select_by_sender(int argc, char **argv) {
             status = EX_UNAVAILABLE;
         }
 
-        if (widen_until_equal(wanted, sender.name)) {
-            printf("%zu\t%s\t%s\n", item_index, sender.host, sender.address);
+        if (*wanted == '\0' ? *sender.name != '\0' : widen_until_equal(wanted, sender.name)) {
+            printf("%zu\t%s\t%s\t%s\t%s\n", item_index, sender.host, sender.address, sender.name,
+                   sender.envelope);
         }
         if (status != EX_OK) {
             break;

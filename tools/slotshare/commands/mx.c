@@ -166,6 +166,14 @@ static int run_mx(const struct command *self, int argc, char **argv) {
         return command_print_usage_error(self, "takes one domain");
     }
 
+    /* Before the first start, the limits are only in the file. */
+    struct slotshare_segment_stat stat;
+    const bool names_limits = settings.config != NULL || settings.client.name != NULL ||
+                              settings.client.directory != NULL;
+    if (!names_limits && !read_segment_stat(/* name = */ NULL, /* directory = */ NULL, &stat)) {
+        settings.config = conf_find_usual_file();
+    }
+
     int status = limits_open(self, settings.config, &settings.client, &limits);
     if (status == EX_OK) {
         status = mx_look_up(self->program, argv[first], settings.server, &list);

@@ -31,6 +31,7 @@
 #include "tools/slotshare/problems.h"
 #include "tools/slotshare/quota_breakdown.h"
 #include "tools/slotshare/status_brief.h"
+#include "tools/slotshare/stops.h"
 
 struct settings {
     struct bridge_client client;
@@ -270,10 +271,19 @@ static bool wants_brief_status(const struct settings *settings, const json_t *st
            json_object_get(status, "foreign") == NULL;
 }
 
+/* Print the pauses, in place of their notes. @return false: there are none */
+static bool print_pauses_first(const struct bridge_client *client, FILE *out,
+                               const struct snapshot *snapshot, struct problem_list *problems) {
+    while (problem_list_find(problems, PROBLEM_PAUSE, NULL, NULL) != NULL) {
+        problem_remove(problems, problem_list_find(problems, PROBLEM_PAUSE, NULL, NULL));
+    }
+    return stops_print_pauses(client, out, snapshot->pauses);
+}
+
 static void print_long_status(const json_t *status, const json_t *mail,
-                              const struct problem_list *problems, bool is_known,
+                              const struct problem_list *problems, bool may_be_ok,
                               bool is_single_host) {
-    if (is_known && problem_worst_level(problems) == PROBLEM_NOTE) {
+    if (may_be_ok && problem_worst_level(problems) == PROBLEM_NOTE) {
         puts("OK");
     }
     tables_print_problem_list(stdout, problems);
@@ -344,20 +354,24 @@ static int show_status(const struct settings *settings, struct snapshot *snapsho
     problems_collect(client, snapshot, read_result, exit_status == EX_OK ? status : NULL,
                      &problems);
     if (exit_status != EX_OK) {
+        (void)print_pauses_first(client, settings->check ? stdout : stderr, snapshot, &problems);
         return show_status_without_bridge(settings, &problems, exit_status, read_result);
     }
 
     const bool is_known = has_segment || problems.count > 0;
     if (settings->json) {
         (void)json_object_set_new(status, "trouble", problems_json(&problems));
+        (void)json_object_set(status, "pauses", snapshot->pauses);
         (void)json_object_set(status, "nodes", json_object_get(snapshot->status_file, "cluster"));
         (void)json_object_set(status, "mail", snapshot->mail);
         exit_status = command_print_json(client->program, status);
     } else {
         if (snapshot->mail != NULL && wants_brief_status(settings, status)) {
-            status_print_brief(status, snapshot, &problems);
+            status_print_brief(client, status, snapshot, &problems);
         } else {
-            print_long_status(status, snapshot->mail, &problems, is_known, is_single_host);
+            const bool has_pauses = print_pauses_first(client, stdout, snapshot, &problems);
+            print_long_status(status, snapshot->mail, &problems, is_known && !has_pauses,
+                              is_single_host);
         }
         json_decref(status);
         exit_status = command_flush_stdout(client->program, EX_OK);
@@ -397,7 +411,8 @@ const struct command command_status = {
     .examples = "slotshare status\n"
                 "slotshare status --check",
     .details =
-        "Begins with the list of what is wrong in the whole cluster: what, since when, what it\n"
+        "Begins with the pauses ('pauses' in JSON: pause, until, user and reason). Then comes\n"
+        "the list of what is wrong in the whole cluster: what, since when, what it\n"
         "costs, and what to type. Only root sees which programs of other users have connections\n"
         "without a slot. In JSON, the list is 'trouble', and 'nodes' is as 'cluster' in\n"
         "'shmstat --help'. If a part of a quota is only assumed or set aside, the lines 'quota'\n"

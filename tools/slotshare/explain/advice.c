@@ -92,9 +92,8 @@ static void write_command_to_stop_sender(FILE *line, const struct findings *fact
         return;
     }
 
-    fputs("\nto stop this sender:\tslotshare override set 0", line);
-    suggested_command_write_option(line, "sender", identity_split(name.connection.binding).sender);
-    fputs(" --for 1d", line);
+    fputs("\nto stop this sender:\tslotshare pause", line);
+    suggested_command_write_option(line, "from", identity_split(name.connection.binding).sender);
     explain_write_segment_options(line, facts);
 }
 

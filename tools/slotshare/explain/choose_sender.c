@@ -84,11 +84,15 @@ void explain_choose_sender(const struct snapshot *snapshot, const struct conf *c
         return; /* this host has no such user */
     }
 
-    if (evidence_of_sender(snapshot, conf, alternative) >
-        evidence_of_sender(snapshot, conf, login)) {
+    const enum evidence for_alternative = evidence_of_sender(snapshot, conf, alternative);
+    if (for_alternative > evidence_of_sender(snapshot, conf, login)) {
         lines_printf(stderr, LINES_INDENT,
                      "note: this explains the sender %s, and not the login %s", alternative, login);
         const size_t login_offset = (size_t)(login - identity);
         (void)snprintf(login, SLOTSHARE_BINDING_MAX + 1 - login_offset, "%s", alternative);
+    } else if (for_alternative != EVIDENCE_NONE) {
+        lines_printf(stderr, LINES_INDENT,
+                     "note: this explains only the login %s. Its mail without a login counts as %s",
+                     login, alternative);
     }
 }

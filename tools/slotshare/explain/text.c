@@ -14,6 +14,7 @@
 #include <string.h>
 
 #include "conf/base/sender.h"
+#include "conf/overrides/pause_name.h"
 #include "shm/monitor/format/tables.h"
 #include "shm/monitor/format/view.h"
 #include "tools/slotshare/explain/explain.h"
@@ -140,6 +141,10 @@ static void print_limit_usage(const struct findings *facts, const struct slotsha
 
 static void print_limit_details(const struct findings *facts, const struct slotshare_limit *limit) {
     const bool clustered = facts->why.clustered;
+
+    if (counter_is_of_pause(limit->counter)) {
+        return; /* the answer has named it */
+    }
 
     print_limit_definition(facts, limit);
     if (facts->file != NULL) {

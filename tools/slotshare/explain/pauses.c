@@ -1,0 +1,65 @@
+/* SPDX-License-Identifier: MIT */
+/* slotshare explain: name a pause as the operator has written it, and not by its limits. */
+#include "tools/slotshare/explain/pauses.h"
+
+#include "conf/base/sender.h"
+#include "shm/monitor/pauses.h"
+#include "tools/slotshare/explain/advice.h"
+
+static bool holds_mail_in_question(const struct findings *facts, const struct pause_name *name) {
+    for (uint32_t i = 0; i < facts->why.count; i++) {
+        const struct pause_name of_limit = pause_name_of_counter(facts->why.counter[i].counter);
+        if (pause_names_equal(&of_limit, name)) {
+            return true;
+        }
+    }
+    return name->kind == PAUSE_ALL;
+}
+
+bool explain_write_verdict_paused(FILE *line, const struct findings *facts) {
+    bool is_paused = false;
+    size_t i;
+    const json_t *pause;
+
+    json_array_foreach(facts->snapshot.pauses, i, pause) {
+        const struct pause_name name = pause_name_of_counter(field_text(pause, "counter"));
+        if (!holds_mail_in_question(facts, &name)) {
+            continue;
+        }
+
+        fprintf(line, "%s%s, ", is_paused ? "\nalso PAUSED: " : "mail is PAUSED" CAUSE,
+                field_text(pause, "pause"));
+        pause_write_circumstances(line, pause);
+        fputs("\nend the pause:\t", line);
+        pause_write_command(line, "resume", &name);
+        explain_write_segment_options(line, facts);
+        is_paused = true;
+    }
+    return is_paused;
+}
+
+void explain_write_other_pauses(FILE *line, const struct findings *facts) {
+    enum { NAMED_MAX = 3 };
+    const bool has_sender = *identity_split(facts->connection.binding).sender != '\0';
+    const bool has_receiver = *facts->connection.domain != '\0' && *facts->connection.host != '\0';
+    unsigned count = 0;
+    size_t i;
+    const json_t *pause;
+
+    json_array_foreach(facts->snapshot.pauses, i, pause) {
+        const struct pause_name name = pause_name_of_counter(field_text(pause, "counter"));
+        const bool is_ruled_out = name.kind == PAUSE_FROM ? has_sender : has_receiver;
+        if (is_ruled_out || holds_mail_in_question(facts, &name)) {
+            continue;
+        }
+
+        if (count < NAMED_MAX) {
+            fprintf(line, "%s%s", count == 0 ? "\nsome mail is PAUSED: " : ", ",
+                    field_text(pause, "pause"));
+        }
+        count++;
+    }
+    if (count > NAMED_MAX) {
+        fprintf(line, ", and %u more", count - NAMED_MAX);
+    }
+}

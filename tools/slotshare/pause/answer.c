@@ -1,0 +1,43 @@
+/* SPDX-License-Identifier: MIT */
+/* Make the remarks of an answer (answer.h). */
+#include "tools/slotshare/pause/answer.h"
+
+#include <stdarg.h>
+
+#include "shm/monitor/health/host.h"
+#include "shm/monitor/suggested_command.h"
+#include "tools/slotshare/commands.h"
+
+void answer_add_remark(json_t *list, const char *cause, json_t *command, const char *format, ...) {
+    char text[PROBLEM_TEXT_MAX];
+    va_list arguments;
+
+    va_start(arguments, format);
+    /* NOLINTNEXTLINE(clang-analyzer-valist.Uninitialized): va_start() is above */
+    (void)vsnprintf(text, sizeof text, format, arguments);
+    va_end(arguments);
+
+    (void)json_array_append_new(list, json_pack("{s:s, s:o, s:o*}", "cause", cause, "text",
+                                                text_to_json_string(text), "command", command));
+}
+
+json_t *answer_pause_command(const struct bridge_client *client, const char *option,
+                             const char *value) {
+    char command[PROBLEM_TEXT_MAX] = "";
+
+    FILE *text = fmemopen(command, sizeof command - 1, "w");
+    if (text != NULL) {
+        fputs("slotshare pause", text);
+        suggested_command_write_option(text, option, value);
+        suggested_command_write_segment(text, client->name, client->directory);
+        (void)fclose(text);
+    }
+    return text_to_json_string(command);
+}
+
+const char *answer_command_of_way(const json_t *way) {
+    if (field_equals(way, "name", WAY_POSTFIX)) {
+        return "postfix";
+    }
+    return field_equals(way, "name", WAY_EXIM) ? "exim" : NULL;
+}

@@ -1,0 +1,286 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * Say for each host whether a pause holds its mail. That needs two things: its segment has the
+ * pause, and each way by which it sends (host_list_ways_of_sending()) can obey it.
+ *
+ * This host is read directly. The other members report the same facts to the bridge
+ * (bridge/daemon/admin/pauses_view.c), and are not trusted.
+ */
+#include <poll.h>
+#include <string.h>
+
+#include "shm/monitor/health/host.h"
+#include "shm/monitor/pauses.h"
+#include "shm/system/clock.h"
+#include "tools/slotshare/commands.h"
+#include "tools/slotshare/pause/answer.h"
+#include "tools/slotshare/relay.h"
+
+enum { POLL_MS = 100 };
+
+/* ---- the ways of sending ---- */
+
+static bool has_entry_of_kind(const struct pause_target *target, const char *kind) {
+    for (uint32_t i = 0; i < target->entries.overrides; i++) {
+        if (strcmp(pause_subject_of_entry(&target->entries.override[i]).kind, kind) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Limits see only a relay's name, except that Exim also passes the recipients' domain. */
+static bool relay_hides_receiver(const json_t *way, const struct pause_target *target) {
+    const char *relay = field_text(way, "relay");
+    if (target->name.kind != PAUSE_TO || *relay == '\0' || pause_target_covers(target, relay)) {
+        return false;
+    }
+    return !field_equals(way, "name", WAY_EXIM) || !has_entry_of_kind(target, "domain");
+}
+
+static void add_gap_of_relay(json_t *gaps, const json_t *way, const struct pause_change *change) {
+    const char *relay = field_text(way, "relay");
+    char name[SLOTSHARE_DOMAIN_MAX + 2];
+
+    (void)snprintf(name, sizeof name, strchr(relay, '.') != NULL ? "%s" : "%s.", relay);
+    answer_add_remark(gaps, "relay", answer_pause_command(change->client, "to", name),
+                      "%s sends this mail through %s. To pause all mail through that relay",
+                      field_text(way, "name"), relay);
+}
+
+static void add_gap_of_server_that_is_off(json_t *gaps, const json_t *way) {
+    const char *command = answer_command_of_way(way);
+
+    if (command != NULL) {
+        answer_add_remark(gaps, "off", json_sprintf("slotshare %s on", command),
+                          "%s is not under the limits. On that host, run", field_text(way, "name"));
+    } else {
+        answer_add_remark(gaps, "without-slot", json_string("slotshare status"),
+                          "a program sends without asking slotshare. On that host, this names it");
+    }
+}
+
+static void add_gaps_of_ways(json_t *gaps, const json_t *ways, const struct pause_change *change) {
+    const bool has_gate = field_find_by_name(ways, WAY_GATE) != NULL;
+    const bool is_of_senders = change->target.name.kind == PAUSE_FROM;
+    size_t i;
+    const json_t *way;
+
+    json_array_foreach(ways, i, way) {
+        /* The gate holds the mail of a server that is off. */
+        const bool is_held = field_is_true(way, "obeys") ||
+                             (has_gate && !is_of_senders && answer_command_of_way(way) != NULL);
+        const bool repeats_server = field_equals(way, "name", WAY_BYPASS) &&
+                                    field_equals(json_array_get(gaps, 0), "cause", "off");
+        if (!is_held && !repeats_server) {
+            add_gap_of_server_that_is_off(gaps, way);
+        } else if (relay_hides_receiver(way, &change->target)) {
+            add_gap_of_relay(gaps, way, change);
+        }
+    }
+
+    if (has_gate && is_of_senders) {
+        answer_add_remark(gaps, "no-senders", /* command = */ NULL,
+                          "the gate knows no senders, so mail through it goes on. Stop that "
+                          "program, or pause its receivers");
+    }
+}
+
+static json_t *append_host(json_t *hosts, const char *name, bool is_self, const json_t *ways) {
+    json_t *host =
+        json_pack("{s:o, s:b, s:o, s:[]}", "name", text_to_json_string(name), "self", is_self,
+                  "ways", json_is_array(ways) ? json_deep_copy(ways) : json_array(), "gaps");
+    json_t *gaps = json_object_get(host, "gaps");
+    return json_array_append_new(hosts, host) == 0 ? gaps : NULL;
+}
+
+/* ---- this host ---- */
+
+struct hop_search {
+    const struct pause_target *target;
+    bool is_found;
+};
+
+static void note_paused_hop(const struct relay *hop, void *data) {
+    struct hop_search *search = data;
+    search->is_found |= pause_target_covers(search->target, hop->name);
+}
+
+/* A bridge reads only `relayhost` in main.cf. This process can ask Postfix for the real route. */
+static void set_relay_of_postfix(json_t *way, const struct pause_target *target) {
+    struct hop_search search = {.target = target};
+    struct relay relay = {.name = ""};
+
+    visit_postfix_next_hops(note_paused_hop, &search);
+    for (uint32_t i = 0; !search.is_found && i < target->entries.overrides; i++) {
+        const struct pause_subject subject = pause_subject_of_entry(&target->entries.override[i]);
+        if (strcmp(subject.kind, "domain") == 0 && *relay.name == '\0') {
+            query_postfix_route(subject.name, /* sender = */ "", &relay);
+        }
+    }
+    if (!search.is_found && !has_entry_of_kind(target, "domain")) {
+        (void)query_postfix_relayhost(&relay);
+    }
+
+    (void)json_object_set_new(way, "relay", text_to_json_string(relay.name));
+}
+
+static void add_gap_of_own_segment(json_t *gaps, const struct snapshot *snapshot, bool ends) {
+    const struct slotshare_segment_stat *stat = &snapshot->segment.stat;
+
+    if (!stat->bridge_alive) {
+        answer_add_remark(gaps, "bridge-down", json_string("systemctl start slotshare-bridge"),
+                          "its bridge is down. Start that, and repeat this command");
+    } else if (ends) {
+        answer_add_remark(gaps, "pending", json_string("slotshare status"),
+                          "the mail waits until another change is committed. This says why");
+    } else {
+        answer_add_remark(gaps, "too-old", json_string("systemctl restart slotshare-bridge"),
+                          "its bridge has not applied the pause, as after an upgrade. Restart it");
+    }
+}
+
+/* Return whether this host's segment has the change. */
+static bool read_own_host(struct segment_reader *reader, struct snapshot *snapshot,
+                          const struct pause_change *change) {
+    static const struct snapshot_choice choice = {.problem = true, .max_counters = 1};
+
+    return snapshot_read(reader, &choice, snapshot) == SLOTSHARE_OK &&
+           (pauses_find(snapshot->pauses, &change->target.name) == NULL) == change->ends;
+}
+
+static void add_own_host(json_t *hosts, const struct snapshot *snapshot, bool has_change,
+                         const struct pause_change *change) {
+    const struct slotshare_segment_stat *stat = &snapshot->segment.stat;
+    json_t *ways = change->ends ? NULL : host_list_ways_of_sending(snapshot);
+
+    json_t *postfix = (json_t *)field_find_by_name(ways, WAY_POSTFIX);
+    if (postfix != NULL && change->target.name.kind == PAUSE_TO) {
+        set_relay_of_postfix(postfix, &change->target);
+    }
+
+    json_t *gaps = append_host(hosts, stat->clustered ? stat->node : "", true, ways);
+    if (!has_change) {
+        add_gap_of_own_segment(gaps, snapshot, change->ends);
+    }
+    add_gaps_of_ways(gaps, ways, change);
+    json_decref(ways);
+}
+
+/* ---- the other members ---- */
+
+static bool member_has_change(const json_t *member, const struct pause_change *change) {
+    const json_t *ends = json_object_get(json_object_get(member, "pauses"), "until");
+    const int64_t until = field_number(ends, pause_words(&change->target.name).text);
+
+    return ends != NULL && until == (change->ends ? 0 : change->until);
+}
+
+static bool can_confirm(const json_t *member) {
+    return field_is_true(member, "in_contact") && !field_is_true(member, "too_old");
+}
+
+static bool all_have_confirmed(const json_t *members, const struct pause_change *change) {
+    size_t i;
+    const json_t *member;
+    json_array_foreach(members, i, member) {
+        if (can_confirm(member) && !member_has_change(member, change)) {
+            return false;
+        }
+    }
+    return true;
+}
+
+static void add_member(json_t *hosts, const json_t *member, const struct pause_change *change) {
+    const bool has_change = can_confirm(member) && member_has_change(member, change);
+    const json_t *ways = json_object_get(json_object_get(member, "pauses"), "ways");
+    if (!has_change || change->ends) {
+        ways = NULL;
+    }
+
+    json_t *gaps = append_host(hosts, field_text(member, "name"), /* is_self = */ false, ways);
+    if (field_is_true(member, "too_old")) {
+        if (!change->ends) {
+            answer_add_remark(gaps, "too-old", json_string("slotshare drain"),
+                              "its slotshare is too old for pauses. Upgrade it. Meanwhile, this "
+                              "stops all mail of that host, if you run it there");
+        }
+    } else if (!field_is_true(member, "in_contact")) {
+        answer_add_remark(gaps, "no-contact", /* command = */ NULL,
+                          "no contact. It follows when it is back. If it runs, repeat this "
+                          "command there");
+    } else if (!has_change) {
+        answer_add_remark(gaps, "unconfirmed", json_string("slotshare status"),
+                          "it has not confirmed this. On that host, see");
+    }
+    add_gaps_of_ways(gaps, ways, change);
+}
+
+/* ---- all hosts ---- */
+
+/* @param facts  has "not_stored" if the bridge of that host cannot write its state file */
+static void add_note_if_not_stored(json_t *notes, const char *host, const json_t *facts) {
+    if (*field_text(facts, "not_stored") != '\0') {
+        answer_add_remark(notes, "not-stored", /* command = */ NULL,
+                          "A reboot of %s can undo this there: %s", host,
+                          field_text(facts, "not_stored"));
+    }
+}
+
+/* Add what follows from a bridge that does not answer. */
+static void add_lack_of_bridge(json_t *answer, const struct slotshare_segment_stat *stat,
+                               const struct pause_change *change) {
+    if (stat->clustered) {
+        answer_add_remark(json_object_get(answer, "gaps"), "bridge-down", /* command = */ NULL,
+                          "the other hosts, because this host's bridge does not answer. Repeat "
+                          "this command on one of them");
+    }
+    if (!change->ends) {
+        answer_add_remark(json_object_get(answer, "notes"), "not-stored",
+                          json_string("systemctl restart slotshare-bridge"),
+                          "A reboot ends this pause here, unless this host's bridge stores it");
+    }
+}
+
+void answer_add_hosts(json_t *answer, const struct pause_change *change) {
+    const struct bridge_client *client = change->client;
+    const int64_t deadline = clock_ms() + client->wait_ms;
+    struct segment_reader reader = {.name = client->name, .directory = client->directory};
+    struct snapshot snapshot = {0};
+    json_t *reply = NULL;
+    bool has_change;
+
+    for (;;) {
+        json_decref(reply);
+        reply = bridge_ask_quietly(client->path, json_pack("{s:s}", "command", "pauses"));
+        has_change = read_own_host(&reader, &snapshot, change);
+
+        const bool is_settled =
+            has_change && all_have_confirmed(json_object_get(reply, "members"), change);
+        if (is_settled || reply == NULL || clock_ms() >= deadline) {
+            break;
+        }
+        (void)poll(NULL, 0, POLL_MS);
+    }
+
+    json_t *hosts = json_object_get(answer, "hosts");
+    json_t *notes = json_object_get(answer, "notes");
+    snapshot.without_slot = json_incref(json_object_get(reply, "without_slot"));
+    add_own_host(hosts, &snapshot, has_change, change);
+    add_note_if_not_stored(notes, "this host", reply);
+
+    size_t i;
+    const json_t *member;
+    json_array_foreach(json_object_get(reply, "members"), i, member) {
+        add_member(hosts, member, change);
+        add_note_if_not_stored(notes, field_text(member, "name"),
+                               json_object_get(member, "pauses"));
+    }
+    if (reply == NULL) {
+        add_lack_of_bridge(answer, &snapshot.segment.stat, change);
+    }
+
+    json_decref(reply);
+    snapshot_free(&snapshot);
+    segment_reader_close(&reader);
+}

@@ -1,0 +1,314 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * slotshare pause, and slotshare resume with its options. Both take the same steps:
+ *
+ *   1. find the entries of the pause (target.h);
+ *   2. set or end them: through a member's bridge, which gossips them, or else in the segment;
+ *   3. look at what that has done on each host, and print it (answer.h).
+ *
+ * The answer rests only on step 3, so it is also true if step 2 has had no effect.
+ */
+#include "tools/slotshare/pause/pause.h"
+
+#include <stdlib.h>
+#include <string.h>
+#include <sysexits.h>
+#include <time.h>
+
+#include "base/macros.h"
+#include "base/time_units.h"
+#include "conf/base/value.h"
+#include "include/private/pauses.h"
+#include "shm/monitor/health/host.h"
+#include "shm/monitor/pauses.h"
+#include "tools/slotshare/commands.h"
+#include "tools/slotshare/pause/answer.h"
+#include "tools/slotshare/stops.h"
+
+enum { FORMAT_VERSION = 1, SECONDS_MAX = 366 * DAY_S };
+
+struct settings {
+    struct bridge_client client;
+    struct pause_options pause;
+    const char *duration;
+};
+
+static const struct option_row option_rows[] = {
+    OPTION_ROWS_SEGMENT,
+    OPTION_ROWS_PAUSE,
+    {'f', OPTION_TEXT, "for", "TIME", AT(duration), 0, 0,
+     "how long, such as 30m or 2d (default: until 'slotshare resume', at most 366d)"},
+    OPTION_ROW_REASON,
+    {'w', OPTION_SECONDS, "wait", "SECONDS", AT(client.wait_ms), 0, INT64_C(86400000),
+     "in a cluster: wait this long for the members to confirm it (default: 10)"},
+    OPTION_ROW_HELP,
+};
+
+/* ---- the change ---- */
+
+static int send_to_bridge(const struct bridge_client *client, const struct conf_changes *entries) {
+    json_t *reply = NULL;
+    char *text = conf_changes_serialize(entries, /* all = */ true);
+    json_t *request = json_pack("{s:s, s:s}", "command", "change", "changes", text);
+
+    free(text);
+    if (request == NULL) {
+        fprintf(stderr, "%s: the reason is not plain text (UTF-8)\n", client->program);
+        return EX_USAGE;
+    }
+
+    const int status = ask_bridge(client, request, &reply);
+    json_decref(reply);
+    return status;
+}
+
+static int write_to_segment(const struct pause_change *change, slotshare *handle) {
+    const struct bridge_client *client = change->client;
+    char error[ERROR_TEXT_SIZE] = "";
+
+    (void)slotshare_sign(handle, user_name(), client->reason);
+    const int result =
+        slotshare_private_change_pauses(handle, &change->target.entries, error, sizeof error);
+    if (result != SLOTSHARE_OK) {
+        return command_print_library_error(client->program, result, error);
+    }
+
+    report_change_author_to_bridge(client, change->ends ? "clear" : "override",
+                                   /* override = */ NULL);
+    return EX_OK;
+}
+
+static int apply_change(struct pause_change *change, slotshare *handle, int64_t seconds) {
+    const struct bridge_client *client = change->client;
+    struct conf_changes *entries = &change->target.entries;
+    struct slotshare_segment_stat stat = {0};
+
+    (void)read_segment_stat(client->name, client->directory, &stat);
+    const bool is_for_bridge = stat.clustered && stat.bridge_alive;
+
+    change->until = time(NULL) + seconds;
+    for (uint32_t i = 0; i < entries->overrides; i++) {
+        struct conf_override *entry = &entries->override[i];
+        entry->over = change->ends;
+        entry->until = (uint64_t)change->until;
+        entry->ms = (uint64_t)seconds * MS_PER_S;
+        conf_set_user_and_reason(&entry->note, user_name(), client->reason);
+        if (is_for_bridge) {
+            entry->last = (struct conf_stamp){1, "slotshare"}; /* which the bridge replaces */
+        }
+    }
+    return is_for_bridge ? send_to_bridge(client, entries) : write_to_segment(change, handle);
+}
+
+/* Find the entries to set or end. @return NULL; or why the command is refused */
+static const char *find_entries(struct pause_change *change, slotshare *handle) {
+    struct pause_target *target = &change->target;
+
+    pause_target_add_present_entries(target, handle);
+    const bool is_in_force = target->entries.overrides > 0;
+    if (change->ends) {
+        return is_in_force ? NULL : "there is no such pause";
+    }
+
+    json_t *pauses = pauses_read(handle);
+    const bool has_room = is_in_force || json_array_size(pauses) < PAUSES_MAX;
+    json_decref(pauses);
+    if (!has_room) {
+        return "there are too many pauses. Resume some, or pause a whole domain with '*@DOMAIN'";
+    }
+
+    /* A pause can be renewed after its [limit] or its user is gone. */
+    const char *problem = pause_target_add_new_entries(target, handle);
+    return is_in_force ? NULL : problem;
+}
+
+/* ---- the answer ---- */
+
+static json_t *list_held_mail(const struct pause_target *target) {
+    json_t *holds = json_array();
+
+    for (uint32_t i = 0; i < target->entries.overrides; i++) {
+        const struct pause_subject subject = pause_subject_of_entry(&target->entries.override[i]);
+        (void)json_array_append_new(holds, json_pack("{s:s, s:o}", "kind", subject.kind, "name",
+                                                     text_to_json_string(subject.name)));
+    }
+    return holds;
+}
+
+/* Say when paused mail bounces. Only Postfix's watcher reports the lifetime of its queue. */
+static void add_note_on_bounces(json_t *answer) {
+    json_t *notes = json_object_get(answer, "notes");
+    int64_t lifetime_s = INT64_MAX;
+    bool has_postfix = false;
+    bool has_exim = false;
+    size_t i;
+    const json_t *host;
+
+    json_array_foreach(json_object_get(answer, "hosts"), i, host) {
+        const json_t *postfix = field_find_by_name(json_object_get(host, "ways"), WAY_POSTFIX);
+        has_postfix |= postfix != NULL;
+        has_exim |= field_find_by_name(json_object_get(host, "ways"), WAY_EXIM) != NULL;
+        if (field_number(postfix, "lifetime_s") > 0) {
+            lifetime_s = MIN(field_number(postfix, "lifetime_s"), lifetime_s);
+        }
+    }
+
+    if (lifetime_s != INT64_MAX) {
+        (void)json_object_set_new(answer, "bounces_after_s", json_integer(lifetime_s));
+        answer_add_remark(notes, "bounce", /* command = */ NULL,
+                          "Postfix bounces a paused message when it has been queued for %s",
+                          text_duration_seconds(lifetime_s).text);
+    } else if (has_exim && !has_postfix) {
+        answer_add_remark(notes, "bounce", /* command = */ NULL,
+                          "Exim does not bounce paused mail, but warns its senders of the delay");
+    } else {
+        answer_add_remark(notes, "bounce", /* command = */ NULL,
+                          "Paused mail bounces when its time in the mail server's queue is over");
+    }
+}
+
+/* Set "done" of each host, and return whether nothing has a gap. */
+static bool judge_answer(json_t *answer) {
+    bool is_complete = json_array_size(json_object_get(answer, "gaps")) == 0;
+    size_t i;
+    json_t *host;
+
+    json_array_foreach(json_object_get(answer, "hosts"), i, host) {
+        const bool is_done = json_array_size(json_object_get(host, "gaps")) == 0;
+        (void)json_object_set_new(host, "done", json_boolean(is_done));
+        is_complete &= is_done;
+    }
+    return is_complete;
+}
+
+static int print_answer(const struct pause_change *change, bool as_json) {
+    /* clang-format off */
+    json_t *answer = json_pack("{s:i, s:o, s:o*, s:o, s:[], s:[], s:[]}",
+        "format", FORMAT_VERSION,
+        "pause", text_to_json_string(pause_words(&change->target.name).text),
+        "until", change->ends ? NULL : json_integer(change->until),
+        "holds", list_held_mail(&change->target),
+        "hosts", "gaps", "notes");
+    /* clang-format on */
+
+    answer_add_hosts(answer, change);
+    if (!change->ends) {
+        add_note_on_bounces(answer);
+    }
+    if (!change->ends && change->target.name.kind == PAUSE_FROM) {
+        answer_add_queued_mail(answer, change);
+    }
+
+    const bool is_complete = judge_answer(answer);
+    (void)json_object_set_new(answer, "done", json_boolean(is_complete));
+
+    int status = EX_OK;
+    if (as_json) {
+        status = command_print_json(change->client->program, answer);
+    } else {
+        answer_print(answer, change);
+        json_decref(answer);
+    }
+    return status == EX_OK && !is_complete ? EX_TEMPFAIL : status;
+}
+
+/* ---- the commands ---- */
+
+/* @param seconds  how long the pause lasts; 0: it ends */
+static int set_or_end_pause(const struct command *self, const struct bridge_client *client,
+                            const struct pause_options *options, int64_t seconds) {
+    struct pause_change change = {.client = client, .ends = seconds == 0};
+    slotshare *handle = NULL;
+
+    const char *problem = pause_target_init(&change.target, options);
+    if (problem != NULL) {
+        return command_print_usage_error(self, problem);
+    }
+    int status = open_segment(client, /* read_only = */ false, &handle);
+    if (status != EX_OK) {
+        return status;
+    }
+
+    problem = find_entries(&change, handle);
+    if (problem != NULL) {
+        print_line(stderr, "%s: %s: %s. Nothing has changed", self->program,
+                   pause_words(&change.target.name).text, problem);
+        status = EX_CONFIG;
+    } else {
+        status = apply_change(&change, handle, seconds);
+    }
+    slotshare_close(handle);
+
+    if (status == EX_OK) {
+        status = print_answer(&change, options->json);
+    }
+    if (change.ends && !options->json) {
+        stops_print_pauses_of(client, problem != NULL ? stderr : stdout);
+    }
+
+    conf_changes_free(&change.target.entries);
+    return command_flush_stdout(self->program, status);
+}
+
+int pause_end(const struct command *self, const struct bridge_client *client,
+              const struct pause_options *options) {
+    return set_or_end_pause(self, client, options, /* seconds = */ 0);
+}
+
+static int run_pause(const struct command *self, int argc, char **argv) {
+    struct settings settings = {.client.wait_ms = PAUSE_WAIT_MS};
+    const int first = command_parse_or_exit(self, argc, argv, &settings);
+    int64_t seconds = SECONDS_MAX;
+
+    if (first < argc) {
+        return command_print_usage_error(self, "write --from before a sender, or --to before a "
+                                               "receiver");
+    }
+    if (settings.duration != NULL &&
+        !value_parse_duration(settings.duration, 1, SECONDS_MAX, &seconds)) {
+        return command_print_usage_error(self, "give a duration, such as --for 1h; at most 366d");
+    }
+
+    bridge_client_init(&settings.client, self);
+    return set_or_end_pause(self, &settings.client, &settings.pause, seconds);
+}
+
+const struct command command_pause = {
+    .program = "slotshare pause",
+    .synopsis = "[OPTION]... --from WHO\n"
+                "slotshare pause [OPTION]... --to WHERE\n"
+                "slotshare pause [OPTION]... --all-mail",
+    .summary = "keep a sender's mail, a receiver's, or all mail in the queue",
+    .examples = "slotshare pause --from mallory@shop.example --reason hacked\n"
+                "slotshare pause --to google --for 1h\n"
+                "slotshare pause --all-mail",
+    .details =
+        "Holds the mail on all hosts until 'slotshare resume' with the same option. Needs no\n"
+        "limit in the file and no majority, and outlasts reloads and reboots. Messages in\n"
+        "transfer finish, and no mail is deleted. The answer says for each host that it is\n"
+        "paused, or why NOT, and what to type.\n"
+        "\n"
+        "An address stands for that login, and for mail from it that has no login. The mail of\n"
+        "a web site counts for its local user, so pause that user, such as www-data. Without a\n"
+        "dot, WHERE is a provider, or a [limit] that lists only hosts or only domains.\n"
+        "\n"
+        "JSON: format (1), pause (its option), until (seconds since 1970), done (false: there\n"
+        "is a gap), and bounces_after_s (if it is known). The arrays:\n"
+        "  holds  kind (login, address, user, senders, domain, host or all), name, and for a\n"
+        "         sender queued (on this host)\n"
+        "  hosts  name, self, done, gaps, and ways: name and obeys of each way that it sends by\n"
+        "  gaps   why some mail is not paused: cause, text, and perhaps command. The causes are\n"
+        "         no-contact, unconfirmed, too-old, bridge-down, pending, off, without-slot,\n"
+        "         no-senders, relay, other-sender and lost-login\n"
+        "  notes  the same fields",
+    .options = option_rows,
+    .operands = "",
+    .exits = "  0      paused on all hosts\n"
+             "  64     wrong usage\n"
+             "  69     the segment is missing, removed, damaged, or of another version; or the\n"
+             "         bridge runs and does not answer\n"
+             "  71     an error of the operating system\n"
+             "  75     the pause is set, but some mail is NOT paused\n"
+             "  78     refused: nothing has changed",
+    .run = run_pause,
+};

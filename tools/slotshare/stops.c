@@ -1,0 +1,226 @@
+/* SPDX-License-Identifier: MIT */
+/* Read and print pauses and stops: see stops.h. */
+#include "tools/slotshare/stops.h"
+
+#include <stdlib.h>
+#include <sysexits.h>
+
+#include "conf/base/name.h"
+#include "conf/base/sender.h"
+#include "include/private/pauses.h"
+#include "shm/monitor/health/list.h"
+#include "shm/monitor/pauses.h"
+#include "shm/monitor/suggested_command.h"
+#include "tools/slotshare/commands.h"
+#include "tools/slotshare/override_list.h"
+
+static void print_pause(FILE *out, const char *before, const json_t *pause) {
+    char circumstances[PROBLEM_PART_MAX] = "";
+
+    FILE *text = fmemopen(circumstances, sizeof circumstances - 1, "w");
+    if (text != NULL) {
+        pause_write_circumstances(text, pause);
+        (void)fclose(text);
+    }
+    print_line(out, "%s%s, %s", before, field_text(pause, "pause"), circumstances);
+}
+
+bool stops_print_pauses(const struct bridge_client *client, FILE *out, const json_t *pauses) {
+    size_t i;
+    const json_t *pause;
+
+    if (json_array_size(pauses) == 0) {
+        return false;
+    }
+    json_array_foreach(pauses, i, pause) {
+        print_pause(out, "PAUSED: ", pause);
+    }
+
+    const struct pause_name first =
+        pause_name_of_counter(field_text(json_array_get(pauses, 0), "counter"));
+    fprintf(out, "  To end %s: ", json_array_size(pauses) == 1 ? "it" : "the first");
+    pause_write_command(out, "resume", &first);
+    suggested_command_write_segment(out, client->name, client->directory);
+    fputc('\n', out);
+    return true;
+}
+
+void stops_print_pauses_of(const struct bridge_client *client, FILE *out) {
+    struct stops stops;
+
+    stops_read(client, &stops);
+    (void)stops_print_pauses(client, out, stops.pauses);
+    stops_free(&stops);
+}
+
+/* ---- stops ---- */
+
+/* @param rules  those of `conf` */
+static bool has_effect(const struct conf_override *stop, const struct conf *conf,
+                       const struct ruleset *rules) {
+    struct ruleset_match match;
+
+    if (stop->counter[0] != '\0') {
+        return ruleset_resolve_counter(rules, stop->counter, &match) == SLOTSHARE_OK &&
+               match.limit >= 0;
+    }
+    return conf_why_override_is_ineffective(conf, stop) == NULL;
+}
+
+/* Add the stops among `overrides` that have an effect under a configuration, or those without. */
+static void select_stops(const struct conf_changes *overrides, const struct conf *conf,
+                         bool with_effect, struct conf_changes *out) {
+    struct ruleset rules = {.size = 0};
+    void *block = NULL;
+
+    if (conf == NULL || overrides->overrides == 0 ||
+        ruleset_compile(conf, &block, &rules.size) != 0) {
+        return;
+    }
+
+    rules.base = block;
+    for (uint32_t i = 0; i < overrides->overrides; i++) {
+        const struct conf_override *override = &overrides->override[i];
+        const bool is_stop = override->limit == 0 && !conf_override_is_back_off(override);
+        if (is_stop && has_effect(override, conf, &rules) == with_effect) {
+            (void)conf_override_put(out, override);
+        }
+    }
+    free(block);
+}
+
+void stops_read(const struct bridge_client *client, struct stops *out) {
+    struct segment_reader reader = {.name = client->name, .directory = client->directory};
+    struct slotshare_segment_stat stat;
+    struct conf_changes overrides = {0};
+
+    *out = (struct stops){.pauses = NULL};
+    if (segment_reader_stat(&reader, &stat) == SLOTSHARE_OK) {
+        struct conf *conf = slotshare_private_read_config(reader.handle);
+        (void)changes_read(reader.handle, &overrides);
+        select_stops(&overrides, conf, /* with_effect = */ true, &out->stops);
+        conf_free(conf);
+
+        out->pauses = pauses_read(reader.handle);
+        out->is_drained = stat.drained;
+    }
+
+    conf_changes_free(&overrides);
+    segment_reader_close(&reader);
+}
+
+void stops_free(struct stops *stops) {
+    json_decref(stops->pauses);
+    conf_changes_free(&stops->stops);
+}
+
+void stops_drop_lasting(const struct bridge_client *client, struct stops *stops) {
+    struct stops now;
+    stops_read(client, &now);
+
+    for (size_t i = json_array_size(stops->pauses); i > 0; i--) {
+        const struct pause_name name =
+            pause_name_of_counter(field_text(json_array_get(stops->pauses, i - 1), "counter"));
+        if (pauses_find(now.pauses, &name) != NULL) {
+            (void)json_array_remove(stops->pauses, i - 1);
+        }
+    }
+    for (uint32_t i = stops->stops.overrides; i > 0; i--) {
+        if (conf_override_find(&now.stops, &stops->stops.override[i - 1]) != NULL) {
+            conf_override_remove(&stops->stops, &stops->stops.override[i - 1]);
+        }
+    }
+    stops_free(&now);
+}
+
+static struct identity sender_of_stop(const struct conf_override *stop) {
+    struct name_parts parts;
+    return identity_split(name_split_counter(stop->counter, &parts) ? parts.connection.binding
+                                                                    : NULL);
+}
+
+struct stop_words {
+    char text[CONF_SECTION_TEXT];
+};
+
+/* Return the sender of a stop, or else its section or counter. */
+static struct stop_words name_stop(const struct conf_override *stop) {
+    struct stop_words words;
+    const struct identity from = sender_of_stop(stop);
+
+    if (*from.sender != '\0') {
+        (void)snprintf(words.text, sizeof words.text, "the sender %s", from.sender);
+    } else {
+        (void)conf_override_format_target(stop, words.text);
+    }
+    return words;
+}
+
+void stops_print(const struct stops *stops, const char *before) {
+    size_t i;
+    const json_t *pause;
+
+    json_array_foreach(stops->pauses, i, pause) {
+        fputs(before, stdout);
+        print_pause(stdout, "the pause ", pause);
+    }
+    for (uint32_t k = 0; k < stops->stops.overrides; k++) {
+        const struct conf_override *stop = &stops->stops.override[k];
+        print_line(stdout, "%sthe override of 0 for %s, until %s%s%s", before, name_stop(stop).text,
+                   text_day_and_time((int64_t)stop->until).text,
+                   *stop->note.reason != '\0' ? ": " : "", stop->note.reason);
+    }
+}
+
+bool stops_print_summary(const struct stops *stops) {
+    const uint32_t count = stops->stops.overrides;
+
+    if (stops->is_drained) {
+        puts("STOPPED: this host is drained.");
+    } else if (count > 0) {
+        print_line(stdout, "STOPPED by an override: %s%s", name_stop(stops->stops.override).text,
+                   count > 1 ? ", and others." : ".");
+    }
+    return stops->is_drained || count > 0;
+}
+
+void stops_print_pause_command(FILE *out, const struct bridge_client *client, const char *option,
+                               const char *value) {
+    fputs("    slotshare pause", out);
+    suggested_command_write_option(out, option, value);
+    suggested_command_write_segment(out, client->name, client->directory);
+    fputc('\n', out);
+}
+
+void stops_warn_of_ended(const struct bridge_client *client, const struct stops *stops,
+                         const struct conf *conf, bool is_loaded) {
+    struct conf_changes ended = {0};
+
+    select_stops(&stops->stops, conf, /* with_effect = */ false, &ended);
+    for (uint32_t i = 0; i < ended.overrides; i++) {
+        const struct conf_override *stop = &ended.override[i];
+        print_line(stderr,
+                   "warning: this %s the override of 0 for %s, because the file lacks that limit. "
+                   "To keep the mail queued, use 'slotshare pause'",
+                   is_loaded ? "ends" : "would end", name_stop(stop).text);
+        if (*sender_of_stop(stop).sender != '\0') {
+            stops_print_pause_command(stderr, client, "from", sender_of_stop(stop).sender);
+        }
+    }
+    conf_changes_free(&ended);
+}
+
+int stops_list(void) {
+    struct bridge_client client = {.name = NULL};
+    struct stops stops;
+
+    bridge_client_init(&client, &command_pause);
+    stops_read(&client, &stops);
+    stops_print(&stops, /* before = */ "");
+    if (stops.is_drained) {
+        puts("the drain of this host");
+    }
+
+    stops_free(&stops);
+    return command_flush_stdout("slotshare", EX_OK);
+}

@@ -1,0 +1,49 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/**
+ * Name the mail that an operator has stopped, so that none is forgotten or released by accident. A
+ * *stop* is an operator's override of 0. Unlike a pause, it depends on the limits of the file.
+ */
+#include <stdio.h>
+
+#include "conf/conf.h"
+#include "tools/slotshare/bridge_client.h"
+
+/** Print a line for each element of pauses_read(), and how to end one. @return false: none */
+bool stops_print_pauses(const struct bridge_client *client, FILE *out, const json_t *pauses);
+
+/** The same for the pauses that the segment has now. */
+void stops_print_pauses_of(const struct bridge_client *client, FILE *out);
+
+/** What holds mail at one moment. Free it with stops_free(). */
+struct stops {
+    json_t *pauses;            /**< from pauses_read() */
+    struct conf_changes stops; /**< those that have an effect */
+    bool is_drained;
+};
+
+/** Read them. Without a segment, there are none. */
+void stops_read(const struct bridge_client *client, struct stops *out);
+void stops_free(struct stops *stops);
+
+/** Remove the pauses and stops that are still in force. */
+void stops_drop_lasting(const struct bridge_client *client, struct stops *stops);
+
+/** Print each pause and each stop on a line that begins with `before`. */
+void stops_print(const struct stops *stops, const char *before);
+
+/** Print one line "STOPPED" for the drain and the stops. @return false: there are none */
+bool stops_print_summary(const struct stops *stops);
+
+/** Warn of each stop that has no effect under another configuration, and say what holds its mail.
+ * @param is_loaded  false: that configuration is only tried */
+void stops_warn_of_ended(const struct bridge_client *client, const struct stops *stops,
+                         const struct conf *conf, bool is_loaded);
+
+/** Print `slotshare pause` with this option as an indented line. */
+void stops_print_pause_command(FILE *out, const struct bridge_client *client, const char *option,
+                               const char *value);
+
+/** `slotshare __stops`: list what holds this host's mail, for the commands that are scripts.
+ * @return the exit status */
+int stops_list(void);
