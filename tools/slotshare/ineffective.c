@@ -240,11 +240,11 @@ void warn_of_ineffective_override(const struct conf *conf, const struct conf_ove
 
     warn_of_relay(conf, &relay, "this override");
     if (override->limit == 0) {
-        fputs("  To stop all mail through the relay:\n    slotshare override set 0", stderr);
-        suggested_command_write_option(stderr, "domain", relay.name);
-        fputs(" --for 1h\n  or:\n    slotshare pause", stderr);
+        fputs("  To stop all mail through the relay, type either:\n    slotshare pause", stderr);
         suggested_command_write_option(stderr, "to", relay.name);
-        fputc('\n', stderr);
+        fputs("\n    slotshare override set 0", stderr);
+        suggested_command_write_option(stderr, "domain", relay.name);
+        fputs(" --for 1h\n", stderr);
     }
 }
 

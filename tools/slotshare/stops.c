@@ -8,6 +8,7 @@
 #include "conf/base/name.h"
 #include "conf/base/sender.h"
 #include "include/private/pauses.h"
+#include "shm/monitor/health/host.h"
 #include "shm/monitor/health/list.h"
 #include "shm/monitor/pauses.h"
 #include "shm/monitor/suggested_command.h"
@@ -172,16 +173,34 @@ void stops_print(const struct stops *stops, const char *before) {
     }
 }
 
-bool stops_print_summary(const struct stops *stops) {
+bool stops_print_summary(FILE *out, const struct stops *stops) {
     const uint32_t count = stops->stops.overrides;
 
     if (stops->is_drained) {
-        puts("STOPPED: this host is drained.");
+        fputs("STOPPED: this host is drained.\n", out);
     } else if (count > 0) {
-        print_line(stdout, "STOPPED by an override: %s%s", name_stop(stops->stops.override).text,
+        print_line(out, "STOPPED by an override: %s%s", name_stop(stops->stops.override).text,
                    count > 1 ? ", and others." : ".");
     }
     return stops->is_drained || count > 0;
+}
+
+bool stops_print_servers_that_are_off(FILE *out, const char *before,
+                                      const struct snapshot *snapshot) {
+    json_t *ways = snapshot->gate.state != GATE_RUNS ? host_list_ways_of_sending(snapshot) : NULL;
+    bool has_any = false;
+    size_t i;
+    const json_t *way;
+
+    json_array_foreach(ways, i, way) {
+        if (!field_is_true(way, "obeys") && !field_equals(way, "name", WAY_BYPASS)) {
+            print_line(out, "%s%s on this host is NOT under the limits, so nothing stops its mail.",
+                       before, field_text(way, "name"));
+            has_any = true;
+        }
+    }
+    json_decref(ways);
+    return has_any;
 }
 
 void stops_print_pause_command(FILE *out, const struct bridge_client *client, const char *option,

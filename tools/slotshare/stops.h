@@ -7,6 +7,7 @@
 #include <stdio.h>
 
 #include "conf/conf.h"
+#include "shm/monitor/snapshot.h"
 #include "tools/slotshare/bridge_client.h"
 
 /** Print a line for each element of pauses_read(), and how to end one. @return false: none */
@@ -33,7 +34,12 @@ void stops_drop_lasting(const struct bridge_client *client, struct stops *stops)
 void stops_print(const struct stops *stops, const char *before);
 
 /** Print one line "STOPPED" for the drain and the stops. @return false: there are none */
-bool stops_print_summary(const struct stops *stops);
+bool stops_print_summary(FILE *out, const struct stops *stops);
+
+/** Print a line for each mail server of this host that runs without slotshare, and that the gate
+ * does not hold. @return false: there is none */
+bool stops_print_servers_that_are_off(FILE *out, const char *before,
+                                      const struct snapshot *snapshot);
 
 /** Warn of each stop that has no effect under another configuration, and say what holds its mail.
  * @param is_loaded  false: that configuration is only tried */

@@ -271,13 +271,20 @@ static bool wants_brief_status(const struct settings *settings, const json_t *st
            json_object_get(status, "foreign") == NULL;
 }
 
-/* Print the pauses, in place of their notes. @return false: there are none */
-static bool print_pauses_first(const struct bridge_client *client, FILE *out,
-                               const struct snapshot *snapshot, struct problem_list *problems) {
+/* Print the mail that an operator has stopped, and remove the notes of the pauses.
+ * @return false: there is none */
+static bool print_stopped_mail(const struct bridge_client *client, FILE *out,
+                               struct problem_list *problems) {
+    struct stops stops;
     while (problem_list_find(problems, PROBLEM_PAUSE, NULL, NULL) != NULL) {
         problem_remove(problems, problem_list_find(problems, PROBLEM_PAUSE, NULL, NULL));
     }
-    return stops_print_pauses(client, out, snapshot->pauses);
+
+    stops_read(client, &stops);
+    const bool has_pauses = stops_print_pauses(client, out, stops.pauses);
+    const bool has_stops = stops_print_summary(out, &stops);
+    stops_free(&stops);
+    return has_pauses || has_stops;
 }
 
 static void print_long_status(const json_t *status, const json_t *mail,
@@ -300,6 +307,23 @@ static void print_long_status(const json_t *status, const json_t *mail,
         quota_print_list(json_object_get(status, "quotas"));
     } else {
         print_cluster_status(status, problems);
+    }
+}
+
+static void print_status_as_text(const struct settings *settings, const json_t *status,
+                                 const struct snapshot *snapshot, struct problem_list *problems,
+                                 bool is_known) {
+    const bool is_single_host = snapshot->handle != NULL && settings->client.is_single_host;
+    const bool has_stopped_mail = print_stopped_mail(&settings->client, stdout, problems);
+
+    /* A mail server can be meant to run without slotshare, so scripts still get their "OK". */
+    if (snapshot->mail != NULL && wants_brief_status(settings, status)) {
+        const bool has_free_server = stops_print_servers_that_are_off(stdout, "", snapshot);
+        status_print_brief(status, snapshot, problems, has_stopped_mail || has_free_server);
+    } else {
+        print_long_status(status, snapshot->mail, problems, is_known && !has_stopped_mail,
+                          is_single_host);
+        (void)stops_print_servers_that_are_off(stdout, "note         ", snapshot);
     }
 }
 
@@ -354,7 +378,7 @@ static int show_status(const struct settings *settings, struct snapshot *snapsho
     problems_collect(client, snapshot, read_result, exit_status == EX_OK ? status : NULL,
                      &problems);
     if (exit_status != EX_OK) {
-        (void)print_pauses_first(client, settings->check ? stdout : stderr, snapshot, &problems);
+        (void)print_stopped_mail(client, settings->check ? stdout : stderr, &problems);
         return show_status_without_bridge(settings, &problems, exit_status, read_result);
     }
 
@@ -366,13 +390,7 @@ static int show_status(const struct settings *settings, struct snapshot *snapsho
         (void)json_object_set(status, "mail", snapshot->mail);
         exit_status = command_print_json(client->program, status);
     } else {
-        if (snapshot->mail != NULL && wants_brief_status(settings, status)) {
-            status_print_brief(client, status, snapshot, &problems);
-        } else {
-            const bool has_pauses = print_pauses_first(client, stdout, snapshot, &problems);
-            print_long_status(status, snapshot->mail, &problems, is_known && !has_pauses,
-                              is_single_host);
-        }
+        print_status_as_text(settings, status, snapshot, &problems, is_known);
         json_decref(status);
         exit_status = command_flush_stdout(client->program, EX_OK);
     }

@@ -52,7 +52,7 @@ QUOTA_SECONDS = 60  # a rate limit with a longer window is a quota
 BRIDGE_END_SECONDS = 30
 # In the state directory. The usage of quotas, the audit log and the history stay.
 CLUSTER_STATE = ("promised", "proposed1", "proposed2", "proposed3", "proposed4", "notes", "adopted", "command", "loaded", "replaced",
-                 "lowerings", "committed")
+                 "lowerings", "pauses", "committed")
 
 
 def single_files(host: Host, status: Message) -> config.Files:

@@ -2,6 +2,8 @@
 /* slotshare explain: name a pause as the operator has written it, and not by its limits. */
 #include "tools/slotshare/explain/pauses.h"
 
+#include <inttypes.h>
+
 #include "conf/base/sender.h"
 #include "shm/monitor/pauses.h"
 #include "tools/slotshare/explain/advice.h"
@@ -34,6 +36,10 @@ bool explain_write_verdict_paused(FILE *line, const struct findings *facts) {
         pause_write_command(line, "resume", &name);
         explain_write_segment_options(line, facts);
         is_paused = true;
+    }
+
+    if (is_paused && facts->queue != NULL) {
+        fprintf(line, "\n%" PRId64 " queued", field_number(facts->queue, "queued"));
     }
     return is_paused;
 }

@@ -128,7 +128,10 @@ static void set_relay_of_postfix(json_t *way, const struct pause_target *target)
 static void add_gap_of_own_segment(json_t *gaps, const struct snapshot *snapshot, bool ends) {
     const struct slotshare_segment_stat *stat = &snapshot->segment.stat;
 
-    if (!stat->bridge_alive) {
+    if (!stat->clustered) {
+        answer_add_remark(gaps, "unconfirmed", json_string("slotshare status"),
+                          "something else has undone this command at once. Repeat it, or see");
+    } else if (!stat->bridge_alive) {
         answer_add_remark(gaps, "bridge-down", json_string("systemctl start slotshare-bridge"),
                           "its bridge is down. Start that, and repeat this command");
     } else if (ends) {

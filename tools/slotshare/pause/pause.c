@@ -167,6 +167,27 @@ static void add_note_on_bounces(json_t *answer) {
     }
 }
 
+/* Without its relay, the gate holds only new connections. So does the preloaded library, which can
+ * be in use on a host that shows no way of sending. */
+static void add_note_on_open_connections(json_t *answer) {
+    size_t i;
+    const json_t *host;
+
+    json_array_foreach(json_object_get(answer, "hosts"), i, host) {
+        const json_t *ways = json_object_get(host, "ways");
+        const bool shows_no_way =
+            json_array_size(ways) == 0 && json_array_size(json_object_get(host, "gaps")) == 0;
+        if (shows_no_way || field_find_by_name(ways, WAY_GATE) != NULL) {
+            answer_add_remark(json_object_get(answer, "notes"), "open-connections",
+                              /* command = */ NULL,
+                              "With %s, a connection that is already open can go on sending. "
+                              "Restart its program to end that",
+                              shows_no_way ? "the preloaded library" : WAY_GATE);
+            return;
+        }
+    }
+}
+
 /* Set "done" of each host, and return whether nothing has a gap. */
 static bool judge_answer(json_t *answer) {
     bool is_complete = json_array_size(json_object_get(answer, "gaps")) == 0;
@@ -197,6 +218,8 @@ static int print_answer(const struct pause_change *change, bool as_json) {
     }
     if (!change->ends && change->target.name.kind == PAUSE_FROM) {
         answer_add_queued_mail(answer, change);
+    } else if (!change->ends) {
+        add_note_on_open_connections(answer);
     }
 
     const bool is_complete = judge_answer(answer);
