@@ -5,6 +5,7 @@ import contextlib
 import itertools
 import json
 import os
+import shlex
 import smtplib
 import socket
 import ssl
@@ -99,6 +100,8 @@ class Contract(Case):
     counts_connection_as_message = False
     sees_inside_tls = True
     knows_senders = True
+    says_of_senders = ""  # what `slotshare pause --from` answers if it knows none
+    pauses_open_connections = True
     reports_outcomes = True
     reports_queue = False
 
@@ -210,6 +213,39 @@ class Contract(Case):
 
     def test_a_batch_with_tls(self):
         self.count_a_batch(has_tls=True)
+
+    # ---- pauses ----
+
+    def test_pauses(self):
+        """A pause holds new mail, and the next message of an open connection. If it cannot, its answer says so."""
+        self.prepare(limit(2))
+        self.assertTrue(self.sender().deliver())
+        for option, is_its_mail in ((("--from", LOGIN), True), (("--to", MX), True), (("--all-mail",), True),
+                                    (("--from", "eve@sender.example"), False), (("--to", "other.example"), False)):
+            with self.subTest(option):
+                is_blind = option[0] == "--from" and not self.knows_senders
+                early = self.sender(1)
+                self.assertTrue(early.connect() and early.send())
+                status, answer = self.host.call("slotshare", "pause", *option)
+                if is_blind:
+                    self.assertIn(self.says_of_senders, answer)
+                self.assertEqual(status, 75 if is_blind and "NOT" in self.says_of_senders else 0, answer)
+
+                is_free = is_blind or not is_its_mail
+                self.assertEqual(self.sender(1).deliver(), is_free)
+                self.assertEqual(self.sends_in_open_connection(early), is_free or not self.pauses_open_connections)
+                if not is_free and not self.pauses_open_connections:
+                    self.assertIn("already open", answer)
+                early.close()
+                self.host.shell(shlex.join(("slotshare", "resume", *option)))
+                eventually("its mail leaves", self.sender().deliver)
+
+    @staticmethod
+    def sends_in_open_connection(sender):
+        try:
+            return sender.send()
+        except smtplib.SMTPServerDisconnected:
+            return False
 
     # ---- reports ----
 

@@ -89,6 +89,8 @@ class Python(C):
 class Preload(contract.Contract):
     kind, counts_connection_as_message = Preloaded, True
     sees_inside_tls = knows_senders = reports_outcomes = False
+    says_of_senders = "The preloaded library names none"
+    pauses_open_connections = False
 
 
 if __name__ == "__main__":

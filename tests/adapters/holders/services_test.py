@@ -51,8 +51,8 @@ class Shim(ServiceSender):
             self.cookie, self.is_used = next(numbers), False
             return self.ask(f"connect {self.cookie} {socket.gethostbyname(self.name)} 25 to.{self.name} 10:{self.name}") in ("y", "r")
 
-        if step == "mail" and self.is_used:
-            self.pass_through_cache()
+        if step == "mail" and self.is_used and not self.pass_through_cache():
+            return False
         self.is_used = True
         return step == "data" or self.ask(f"send {self.recipients}") == "y"
 
@@ -63,7 +63,7 @@ class Shim(ServiceSender):
         socket.send_fds(self.service, [b"left idle"], [self.smtp.sock.fileno()])
         self.service.send(b"done served")
         self.begin_job()
-        assert self.ask(f"reuse {self.cookie} {remote}")[0] in "yr"
+        return self.ask(f"reuse {self.cookie} {remote}")[0] in "yr"
 
     def tell_accepted(self):
         self.service.send(b"reply 250")
@@ -122,10 +122,12 @@ class Socket(contract.Contract):
 class Gate(contract.Contract):
     kind = BehindGate
     sees_inside_tls = knows_senders = reports_outcomes = False
+    says_of_senders = "NOT paused: the gate knows no senders"
+    pauses_open_connections = False
 
 
 class Relay(Gate):
-    kind = BehindRelay
+    kind, pauses_open_connections = BehindRelay, True
 
 
 if __name__ == "__main__":

@@ -74,7 +74,18 @@ tests:
         values: 0x29 1x1600
       - series: slotshare_drained{instance="mta1"}
         values: 0x29 1x1600
+      - series: 'slotshare_trouble_seconds{instance="mta1",kind="pause",level="note",what="PAUSED: --all-mail"}'
+        values: 0x1600
     alert_rule_test:
+      - {eval_time: 12h, alertname: SlotsharePaused}
+      - eval_time: 25h
+        alertname: SlotsharePaused
+        exp_alerts:
+          - exp_labels: {severity: info, what: "PAUSED: --all-mail"}
+            exp_annotations:
+              runbook: "/usr/share/doc/slotshare/docs/runbook.md#slotsharepaused"
+              summary: "PAUSED: --all-mail, for a day"
+              description: "Paused mail can bounce. Who did that, and how to end it: slotshare status"
       - {eval_time: 30m, alertname: SlotshareLimitLowered}
       - {eval_time: 25h, alertname: SlotshareLimitLowered}
       - {eval_time: 12h, alertname: SlotshareDrained}

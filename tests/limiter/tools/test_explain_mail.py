@@ -111,7 +111,7 @@ class Mail(SendersCase):
         self.sends("o'neil")
         command = re.search("to stop this sender: slotshare ([^;]*)", self.answer(about=("--sender", "o'neil")))[1]
         self.assertEqual(self.call(SLOTSHARE, *shlex.split(command))[0], 0)
-        self.assertIn("its limit is 0", self.answer(about=("--sender", "o'neil")))
+        self.assertIn("mail is PAUSED", self.answer(about=("--sender", "o'neil")))
         self.assertEqual([self.send("o'neil", "--wait", "0"), self.send("other")], [FULL, 0])
 
 

@@ -187,7 +187,7 @@ SITUATIONS = {
     "the holder warns": Situation("holder", report(warnings=[{"about": "listing", "text": "postqueue fails"}]), ALL,
                                   words="postqueue fails"),
     "a sender floods": Situation("flood", report(FLOOD), ["--sender mallory", "far.example --sender mallory"],
-                                 ["--sender bob", "far.example", "far"], "override set 0 --for 1d --sender mallory"),
+                                 ["--sender bob", "far.example", "far"], "pause --from mallory"),
     "mail will bounce": Situation("outlives-queue",
                                   report({"name": "limit:far", "queued": 9000, "pace": 1, "oldest_s": 4000}, lifetime_s=7200),
                                   FAR, NEAR, "maximal_queue_lifetime"),

@@ -16,7 +16,7 @@ from kit.support import (BAD_CONFIG, BUILD, CONFIG, HOST, LIMIT, LIMIT_LINE, OS_
 
 COMMANDS = ("check", "explain", "history", "changes", "mx", "import", "providers", "init", "join", "leave", "enroll", "pki", "postfix",
             "exim", "haraka", "run", "reload", "status", "member",
-            "override", "quota", "reply", "drain", "resume", "version", "help")
+            "override", "quota", "reply", "drain", "pause", "resume", "version", "help")
 
 
 class Usage(Case):
