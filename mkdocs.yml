@@ -40,6 +40,7 @@ nav:
   - Reference:
       - Configuration: docs/reference/configuration.md
       - Messages: docs/reference/messages.md
+      - Pauses: docs/reference/pauses.md
       - Adapters: docs/reference/adapters.md
       - Postfix in detail: docs/reference/postfix.md
       - Exim in detail: docs/reference/exim.md
