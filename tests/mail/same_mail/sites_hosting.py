@@ -31,10 +31,10 @@ class Recipe(Limit):
         return re.search(r"file: senders.ini -->\n```ini\n(.*?)```", (DOCS / "recipes.md").read_text(), re.S)[1] + self.added
 
 
-def runbook(server, words, sender=MALLORY):
-    """Run the runbook's command that begins with these words."""
-    command = re.search(f"sudo (slotshare {words} .*{MALLORY}.*)", (DOCS / "runbook.md").read_text())[1]
-    return server.host.run(*(sender if word == MALLORY else word for word in command.split()))
+def runbook(server, words, sender=MALLORY, check=True):
+    """Run the runbook's command for a hacked account that begins with these words."""
+    command = re.search(f"(?m)^ +sudo (slotshare {words} .*{MALLORY}.*)", (DOCS / "runbook.md").read_text())[1]
+    return server.host.run(*(sender if word == MALLORY else word for word in command.split()), check=check)
 
 
 def listed(server, program, sender):
@@ -61,7 +61,7 @@ def until_lost_login_is_told(t, remedy):
     """Send spam that claims to be Alice's. Each command must then name the remedy."""
     server = t.servers[0]
     t.until_arrived(send_uncompared(t, [("eve@shop.example", "u@one.example")], login="eve", headers=SPAM + CLAIM), "it has left")
-    t.until("a stop warns", lambda: time.sleep(1) or remedy in runbook(server, "override set", "trudy"))
+    t.until("a stop warns", lambda: time.sleep(1) or remedy in runbook(server, "pause", "trudy", check=False))
     for said in server.run("slotshare", "status", check=False), runbook(server, "postfix delete", "trudy"):
         t.require(remedy in said, f"no {remedy} in: {said}")
     t.require(ALICE not in counted_senders(t), "the author's header was believed")
@@ -122,12 +122,12 @@ def provider(t, mend_filter, **settings):
 
     if t.with_slotshare:
         t.until("the login has used its limit", lambda: flood_arrived() >= QUOTA)
-        runbook(server, "override set")
+        runbook(server, "pause")
         t.until("the rest of the flood waits", lambda: len(listed(server, "postfix", MALLORY)) == 3)
         runbook(server, "postfix delete")
         t.finish()
         t.require(flood_arrived() == QUOTA, f"the login has reached {flood_arrived()} recipients")
-        runbook(server, "override clear")
+        runbook(server, "resume")
         runbook(server, "quota set-used")
     t.send([(MALLORY, "friend@one.example")], login=MALLORY)
     t.finish()

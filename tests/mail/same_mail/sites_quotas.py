@@ -68,9 +68,9 @@ def hosting_with_exim(t):
     if t.with_slotshare:
         flood = t.send([(f"forged{n}@sender.example", people(50)) for n in range(6)], login=MALLORY, prefix="flood")
         t.until("the hacked login has used its limit", lambda: t.missing(flood) <= 100)
-        runbook(server, "override set")
+        runbook(server, "pause")
         t.until("its mail is deleted", has_deleted)
-        runbook(server, "override clear")
+        runbook(server, "resume")
         runbook(server, "quota set-used")
         t.ignored += [sent.identity for sent in flood]
     t.until_arrived(send(MALLORY, people(1)), "the login sends again")
