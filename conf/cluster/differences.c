@@ -90,7 +90,8 @@ static struct limit_text format_limit_value(const struct conf_limit *limit) {
         (void)snprintf(out.text, sizeof out.text, "%d per %s", (int)limit->limit,
                        value_format_window(limit->seconds).text);
     } else {
-        (void)snprintf(out.text, sizeof out.text, "%d", (int)limit->limit);
+        (void)snprintf(out.text, sizeof out.text, "%d%s", (int)limit->limit,
+                       limit->limit < 0 ? " (unlimited)" : "");
     }
     return out;
 }

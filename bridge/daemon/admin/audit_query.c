@@ -490,7 +490,7 @@ static json_t *describe_audit_entry(const json_t *entry) {
 
 /* Word the row of an entry of a pause as the command that has made it. */
 static void reword_row_of_pause(json_t *row) {
-    const struct pause_name name = pause_name_of_counter(field_text(row, "of"));
+    const struct pause_name name = pause_name_of_counter(field_text(row, "counter"));
     if (name.kind == PAUSE_NONE) {
         return;
     }

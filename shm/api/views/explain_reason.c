@@ -24,6 +24,7 @@ static void describe_rate_limit(const struct segment *segment, const struct slot
                                 size_t size) {
     const int events = (int)facts->events;
     const bool has_room = facts->has_room;
+    const char *where = segment_is_clustered(segment) ? " in the cluster" : "";
     char subject[48];      /* such as "one more" */
     char outlook[96] = ""; /* such as ": one more can begin in 3 s"; "": no time is known */
 
@@ -44,10 +45,9 @@ static void describe_rate_limit(const struct segment *segment, const struct slot
                        "%d; Exim: SLOTSHARE_MAX_RCPT = %d; Haraka: always_split)",
                        events, limit->limit, limit->seconds, limit->limit, limit->limit);
     } else if (events > 1 && events > limit->share && limit->retry_ms == UINT64_MAX) {
-        (void)snprintf(text, size,
-                       "%s needs more than this host's share of %d (%d of %d used in the "
-                       "cluster within %u s)",
-                       subject, limit->share, limit->cluster_in_use, limit->limit, limit->seconds);
+        (void)snprintf(
+            text, size, "%s needs more than this host's share of %d (%d of %d used%s within %u s)",
+            subject, limit->share, limit->cluster_in_use, limit->limit, where, limit->seconds);
     } else if (has_room || (limit->in_use > 0 && limit->in_use + events > limit->share)) {
         (void)snprintf(text, size, "%d of %d used on this host within %u s%s", limit->in_use,
                        limit->share, limit->seconds, outlook);
@@ -74,9 +74,9 @@ static void describe_rate_limit(const struct segment *segment, const struct slot
                        "a share");
     } else {
         (void)snprintf(text, size,
-                       "this host's share of the limit of %d is 0 now (%d used in the cluster "
+                       "this host's share of the limit of %d is 0 now (%d used%s "
                        "within %u s); it has requested more",
-                       limit->limit, limit->cluster_in_use, limit->seconds);
+                       limit->limit, limit->cluster_in_use, where, limit->seconds);
     }
 }
 

@@ -105,6 +105,17 @@ class InACluster(Case):
                 self.see("#queues", "closed by the limit 0, override until .* for anna.* 3 h or more$", worker.take)
                 self.assertEqual(self.text("#queues").count("override until"), 1)
 
+    def test_an_operators_pause_is_the_verdict(self) -> None:
+        with Served(count=1) as cluster:
+            node = cluster.nodes[0]
+            wait_for("a pause", lambda: node.ask("pause", "--to", "blue.example")[0] == 0)
+            self.open(cluster)
+            with reporting(os.path.join(node.directory, node.segment), {"name": "limit:pause:to:blue.example", "queued": 9, "closed": 9}):
+                self.see("h1", "^PAUSED: --to blue.example$")
+                self.see("#notes", "slotshare resume --to blue.example")
+                self.see("#queues", "blue.example.*paused$")
+                self.assertNotIn("pause:", self.text("#queues"))
+
     def test_a_night(self) -> None:
         """The node with the page sends no mail itself."""
         with Served(limits=limits(), count=4, session="6") as cluster:

@@ -178,9 +178,9 @@ class Pauses(PauseCase):
         self.type(f"pause --from {BOB}")
         self.assertIn(f"some mail is PAUSED: --from {BOB}", self.type("explain --host mx.google.com").splitlines()[0])
         changes = json.loads(self.type("changes --json"))["changes"]
-        self.assertEqual([(change["what"], change["state"]) for change in changes
-                          if "all-mail" not in change["what"] and change["kind"].startswith("pause")],
-                         [(f"pause --from {BOB}", "in force"), ("resume --to google", "in force"), ("pause --to google", "cleared")])
+        self.assertEqual([(change["what"], change["state"]) for change in changes if change["kind"].startswith("pause")],
+                         [(f"pause --from {BOB}", "in force"), ("resume --all-mail", "in force"), ("pause --all-mail", "cleared"),
+                          ("resume --to google", "in force"), ("pause --to google", "cleared")])
 
     def test_the_card_of_the_runbook(self):
         """tests/mail/month/pauses also types the commands that need a mail server."""
