@@ -116,8 +116,7 @@ static int query_dns(struct lookup *lookup, ns_type type) {
 
     if (length < 0 && lookup->resolver.res_h_errno == HOST_NOT_FOUND) {
         if (strchr(lookup->domain, '@') != NULL) {
-            return fail_no_mail(lookup, "is an address: for the mail TO it, write only the part "
-                                        "after its '@'. A sender needs --sender");
+            return fail_no_mail(lookup, "is an address: write only the part after its '@'");
         }
         return fail_no_mail(lookup, "there is no such domain");
     }
