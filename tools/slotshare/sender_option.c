@@ -30,7 +30,6 @@
 #include "tools/slotshare/bridge_client.h"
 #include "tools/slotshare/config_file.h"
 #include "tools/slotshare/override_list.h"
-#include "tools/slotshare/stops.h"
 #include "tools/slotshare/subprocess.h"
 
 /* Return the sender of an identity that has no binding: the text after its comma. */
@@ -296,8 +295,11 @@ static void print_limit_to_add(const struct bridge_client *client, const char *s
     config_file_find_active(client, path, sizeof path);
     problem_write_reload_command(path, reload);
 
-    fputs("To stop all its mail now:\n", stderr);
-    stops_print_pause_command(stderr, client, "from", sender);
+    fputs("To stop all its mail now: slotshare pause", stderr);
+    suggested_command_write_option(stderr, "from", sender);
+    suggested_command_write_segment(stderr, client->name, client->directory);
+    fputc('\n', stderr);
+
     fprintf(stderr,
             "To override the limit of any one sender, add these lines to the file:\n"
             "    [limit \"each_%s\"]\n"

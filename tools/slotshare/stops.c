@@ -178,11 +178,18 @@ bool stops_print_summary(FILE *out, const struct stops *stops) {
 
     if (stops->is_drained) {
         fputs("STOPPED: this host is drained.\n", out);
-    } else if (count > 0) {
-        print_line(out, "STOPPED by an override: %s%s", name_stop(stops->stops.override).text,
-                   count > 1 ? ", and others." : ".");
+        return true;
     }
-    return stops->is_drained || count > 0;
+
+    for (uint32_t i = 0; i < count; i++) {
+        const struct conf_override *stop = &stops->stops.override[i];
+        if (stop->scope == SLOTSHARE_SCOPE_GLOBAL || text_terminal_width(out) > 0) {
+            print_line(out, "STOPPED by an override: %s%s", name_stop(stop).text,
+                       count > 1 ? ", and others." : ".");
+            return true;
+        }
+    }
+    return false;
 }
 
 bool stops_print_servers_that_are_off(FILE *out, const char *before,

@@ -33,7 +33,9 @@ void stops_drop_lasting(const struct bridge_client *client, struct stops *stops)
 /** Print each pause and each stop on a line that begins with `before`. */
 void stops_print(const struct stops *stops, const char *before);
 
-/** Print one line "STOPPED" for the drain and the stops. @return false: there are none */
+/** Print one line "STOPPED" for the drain and the stops. Scripts keep their "OK" beside the stop of
+ * a receiver or a sender, so outside a terminal, only that of [global] counts.
+ * @return false: there are none */
 bool stops_print_summary(FILE *out, const struct stops *stops);
 
 /** Print a line for each mail server of this host that runs without slotshare, and that the gate

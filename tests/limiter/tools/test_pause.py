@@ -250,7 +250,9 @@ class Overrides(PauseCase):
         self.begin()
         self.type("override set google 0 --for 1h")
         self.assertRegex(self.on_terminal("status"), '^STOPPED by an override: .limit "google"')
+        self.assertRegex(self.type("status"), "^OK")
         self.assertIn("reboot", self.type("drain"))
+        self.assertRegex(self.type("status"), "^STOPPED")
         self.assertRegex(self.on_terminal("status"), "^STOPPED: this host is drained")
 
 

@@ -430,8 +430,8 @@ const struct command command_status = {
                 "slotshare status --check",
     .details =
         "Begins with the pauses ('pauses' in JSON: pause, until, user and reason). Then comes\n"
-        "the list of what is wrong in the whole cluster: what, since when, what it\n"
-        "costs, and what to type. Only root sees which programs of other users have connections\n"
+        "the list of what is wrong in the whole cluster: what, since when, what it costs, and\n"
+        "what to type. Only root sees which programs of other users have connections\n"
         "without a slot. In JSON, the list is 'trouble', and 'nodes' is as 'cluster' in\n"
         "'shmstat --help'. If a part of a quota is only assumed or set aside, the lines 'quota'\n"
         "say how much, why and until when, for the five most used ones ('quotas' in JSON).\n"

@@ -37,7 +37,7 @@ static const struct option_row option_rows[] = {
     OPTION_ROWS_SEGMENT,
     OPTION_ROWS_PAUSE,
     {'f', OPTION_TEXT, "for", "TIME", AT(duration), 0, 0,
-     "how long, such as 30m or 2d (default: until 'slotshare resume', at most 366d)"},
+     "how long, such as 30m or 2d (default: until 'resume'); at most 366d"},
     OPTION_ROW_REASON,
     {'w', OPTION_SECONDS, "wait", "SECONDS", AT(client.wait_ms), 0, INT64_C(86400000),
      "in a cluster: wait this long for the members to confirm it (default: 10)"},
