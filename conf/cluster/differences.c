@@ -90,8 +90,7 @@ static struct limit_text format_limit_value(const struct conf_limit *limit) {
         (void)snprintf(out.text, sizeof out.text, "%d per %s", (int)limit->limit,
                        value_format_window(limit->seconds).text);
     } else {
-        (void)snprintf(out.text, sizeof out.text, "%d%s", (int)limit->limit,
-                       limit->limit < 0 ? " (unlimited)" : "");
+        (void)snprintf(out.text, sizeof out.text, "%d", (int)limit->limit);
     }
     return out;
 }

@@ -52,13 +52,12 @@ TEST(what_counts) {
     changes("[node]\nname = a\n" CLUSTER "member a = tcp://10.0.0.1:1\n"
             "witness b = tcp://10.0.0.2:1\n" LIMITS,
             "member b becomes a witness");
-    changes("[node]\nname = a\n" CLUSTER MEMBERS
-            "[host \"x\"]\ncluster_max_outbound_connections = 4\n"
-            "[binding \"bulk\"]\ncluster_max_outbound_connections = 7\n"
-            "count_per = binding domain\n[global]\ncluster_max_outbound_connections = -1\n",
-            "limit of [host \"x\"] 5 -> 4, count_per of [binding \"bulk\"] changed, limit of -1 "
-            "(unlimited) for "
-            "[global] added");
+    changes(
+        "[node]\nname = a\n" CLUSTER MEMBERS "[host \"x\"]\ncluster_max_outbound_connections = 4\n"
+        "[binding \"bulk\"]\ncluster_max_outbound_connections = 7\n"
+        "count_per = binding domain\n[global]\ncluster_max_outbound_connections = -1\n",
+        "limit of [host \"x\"] 5 -> 4, count_per of [binding \"bulk\"] changed, limit of -1 for "
+        "[global] added");
     changes("[defaults]\nenforce = yes\n[node]\nname = a\n" CLUSTER MEMBERS LIMITS, NULL);
     changes("[node]\nname = a\n" CLUSTER MEMBERS LIMITS "enforce = no\n",
             "limit of [binding \"bulk\"] enforced -> only observed");

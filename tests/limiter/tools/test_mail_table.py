@@ -251,7 +251,7 @@ class MailTableTest(Case):
         self.call(SLOTSHARE, "reload", self.config(f'[node]\n{SIZES}[host "{HOST}"]\nrecipient_rate = 100/1\n'))
         quota = rate(100, 86400, 70, 3600, counter=f"{COUNTER},recipients", of=COUNTER, recipients=True)
         for record, answer in (({"retry_s": 0}, "its limits have room"), ({"limit": 80}, "its limits have room"),
-                               ({"needs": 50}, f"mail with many recipients WAITS: {COUNTER} has 70 of 100 used within 1d; the next"),
+                               ({"needs": 50}, f"mail with several recipients WAITS: {COUNTER} has 70 of 100 used within 1d; the next"),
                                ({"needs": 1, "reserved": 30}, f"mail WAITS: {COUNTER} has 70 of 100 used within 1d, and 30 reserved")):
             with self.report({"name": COUNTER, "queued": 1, "rates": [quota | record]}):
                 eventually(answer, lambda answer=answer: answer in self.call(SLOTSHARE, "explain", "--host", HOST)[1])
