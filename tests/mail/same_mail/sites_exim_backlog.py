@@ -106,11 +106,11 @@ def backlog_in_two_stages(t):
     """The routing stage of -qq uses up no rate, so the second stage sends as much as each of them allows."""
     for name in ("one", "two"):
         t.receiver(f"mx.{name}.example", f"{name}.example")
-    t.limit(host="mx.one.example", connects=(6, 20))
-    t.limit(host="mx.two.example", messages=(6, 20))
+    t.limit(host="mx.one.example", connects=(6, 40))
+    t.limit(host="mx.two.example", messages=(6, 40))
     t.start(queue_runs=False, macros="queue_only = true\n")
     mail = t.send(to("one.example", 6) + to("two.example", 6))
-    time.sleep(22 if t.with_slotshare else 0)  # the first window
+    time.sleep(42 if t.with_slotshare else 0)  # the first window
     run_queue(t, "-qq")
     t.until_arrived(mail, "one queue run has sent all mail")
 
