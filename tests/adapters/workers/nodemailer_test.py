@@ -503,6 +503,11 @@ class Package(Case):
             subprocess.run(["node", project / "send.mjs"], cwd="/", check=True, timeout=PATIENCE)
         self.assertEqual(self.arrived(), ["you@example.org"] * 2)
 
+    def test_a_bundler_sees_the_modules_of_nodemailer(self):
+        """It follows only a require() of a literal."""
+        names = re.findall(r"require\('(nodemailer[^']*)'\)", (PACKAGE / "nodemailer-transport.js").read_text())
+        self.assertEqual(names, ["nodemailer", "nodemailer/lib/smtp-connection"])
+
     def test_earlier_paths_still_load(self):
         subprocess.run(["node", "-e", "for (const end of ['', '/slotshare', '/slotshare.js', '/package.json']) require(`slotshare${end}`)"],
                        cwd=self.project, check=True)

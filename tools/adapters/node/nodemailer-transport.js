@@ -6,7 +6,7 @@
  * further messages (nodemailer-pool.js).
  *
  * nodemailer keeps addresses, and its pool never gives up a connection, so it meets a relay's faults less often. To make up for that, we
- * remember which addresses fail, and repeat a failed opening. A message that nodemailer has begun to read is never repeated.
+ * remember which addresses fail, and repeat a failed opening. A message whose content has begun is never repeated.
  *
  * This file is not named nodemailer.js, because that would hide nodemailer from programs with this directory in NODE_PATH.
  */
@@ -40,10 +40,16 @@ function refuse(/** @type {string} */ option) {
     throw failure(`remove the option "${option}": this transport connects by itself, under the limits of slotshare.ini`, 'ECONFIG');
 }
 
-/** @param {string} name of nodemailer, or of one of its modules */
+// A bundler follows only a require() of a literal.
+const MODULES = {
+    'nodemailer': () => require('nodemailer'),
+    'nodemailer/lib/smtp-connection': () => require('nodemailer/lib/smtp-connection'),
+};
+
+/** @param {keyof typeof MODULES} name @returns {any} */
 function load(name) {
     try {
-        return require(name);
+        return MODULES[name]();
     } catch { // npm installs a directory as a link, from whose target the program's packages are out of sight
         return require(require.resolve(name, { paths: [require.main?.path ?? process.argv[1] ?? '.', '.'] }));
     }
