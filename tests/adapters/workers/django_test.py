@@ -214,6 +214,30 @@ class Backend(Case):
             self.assertEqual([backend.send_messages([message]) for message in messages(2)], [1, 1])
         self.assertEqual(([each.session.login for each in self.relay.mails], self.logins()), (["me"] * 2, 1))
 
+    def test_the_open_of_a_subclass_runs_once_for_a_batch(self):
+        class AlwaysNew(EmailBackend):
+            def open(self):
+                calls.append(super().open())
+                return True
+
+        calls = []
+        backend = AlwaysNew(RELAY, self.relay.port, "me", "secret", **({"alias": "own"} if self.uses_mailers else {}))
+        self.assertEqual((backend.send_messages(messages(3)), len(calls), self.logins()), (3, 1, 1))
+
+    def test_the_thread_keeps_out_of_a_message_that_is_given_to_the_client(self):
+        def is_locked():
+            return not backend._lock.acquire(blocking=False) or backend._lock.release()
+
+        def data(client, content):
+            with ThreadPoolExecutor(1) as other:
+                self.assertTrue(other.submit(is_locked).result())
+            return send_content(client, content)
+
+        send_content = SMTP.data
+        with mail.get_connection() as backend, mock.patch.object(SMTP, "data", data):
+            backend.connection.sendmail("app@shop.example", addresses(1), "Hello.")
+        self.assertEqual(self.arrived(), addresses(1))
+
     def test_that_subclass_logs_in_again_when_its_connection_has_ended(self):
         self.relay.per_session = 1
         with self.own_login() as backend:

@@ -60,17 +60,18 @@ class _Client(SMTP):
     _resumes = True
     _rests_since: float | None = None  # the end of the backend's last call; None: this is its first one
     _is_watched = False
+    _lock: ContextManager[Any] = contextlib.nullcontext()  # the backend's, from the first rest(); a program may call sendmail() itself
 
     def connect(self, *arguments: Any, **options: Any) -> tuple[int, bytes]:
         with _held_as_smtp_exception():
             return super().connect(*arguments, **options)
 
     def sendmail(self, *arguments: Any, **options: Any) -> dict[str, tuple[int, bytes]]:
-        needs_backend = self._rests_since is not None and self._opening is None
-        if needs_backend and not self.sock:
-            raise _NeedsOpening
+        with self._lock, _held_as_smtp_exception():
+            needs_backend = self._rests_since is not None and self._opening is None
+            if needs_backend and not self.sock:
+                raise _NeedsOpening
 
-        with _held_as_smtp_exception():
             try:
                 return super().sendmail(*arguments, **options)
             except Held:
@@ -85,6 +86,7 @@ class _Client(SMTP):
 
     def rest(self, backend: Callable[[], object], lock: ContextManager[Any]) -> None:
         """Keep the connection for the next call, if a thread can watch it. `backend` is a weak reference."""
+        self._lock = lock
         self._rests_since = time.monotonic()
         self._was_idle = True
         if not self.sock or self._is_watched:
@@ -92,17 +94,17 @@ class _Client(SMTP):
 
         if _can_give_way_between_calls():
             with contextlib.suppress(RuntimeError):  # no thread can start, as at the exit
-                threading.Thread(target=self._watch, args=(backend, lock), name="slotshare", daemon=True).start()
+                threading.Thread(target=self._watch, args=(backend,), name="slotshare", daemon=True).start()
                 self._is_watched = True
         if not self._is_watched:
             self.quit()
 
-    def _watch(self, backend: Callable[[], object], lock: ContextManager[Any]) -> None:
+    def _watch(self, backend: Callable[[], object]) -> None:
         """A shorter pause than _IDLE_CHECK_S does not count as idle, so a loop of single messages has its turn, as a batch does."""
         pause_s = _IDLE_CHECK_S
         while True:
             time.sleep(pause_s)
-            with lock:
+            with self._lock:
                 idle_s = time.monotonic() - (self._rests_since or 0)
                 if idle_s < _IDLE_CHECK_S:
                     pause_s = _IDLE_CHECK_S - idle_s
@@ -121,6 +123,7 @@ class _Client(SMTP):
     def leave_to_parent(self) -> None:
         """Drop only the descriptor. close() would end the connection for the parent, too."""
         self.sock = self.file = None
+        self._lock = contextlib.nullcontext()
         self._is_watched = False
 
     def quit(self) -> tuple[int, bytes]:
@@ -208,18 +211,19 @@ class EmailBackend(smtp.EmailBackend):  # type: ignore[misc]  # Django has no ty
                 super().close()
 
     def _send_each(self, email_messages: Sequence[EmailMessage]) -> int:
+        """Django's send_messages() cannot resume a batch, and with one message at a time, it would call open() for each."""
         if not self._connect():
             return 0
 
         sent = 0
         for message in email_messages:
             try:
-                sent += super().send_messages([message])
+                sent += bool(self._send(message))
             except _NeedsOpening:
                 super().close()
                 if not self._connect():
                     break
-                sent += super().send_messages([message])
+                sent += bool(self._send(message))
         return sent
 
     def _end_call(self, keeps_client: bool) -> None:
@@ -234,7 +238,7 @@ class EmailBackend(smtp.EmailBackend):  # type: ignore[misc]  # Django has no ty
         uWSGI does not run the hooks of os.register_at_fork()."""
         if self._pid != os.getpid():
             self._lock: ContextManager[Any] = threading.RLock()
-            self._pid = os.getpid()
             if isinstance(self.connection, _Client):
                 self.connection.leave_to_parent()
+            self._pid = os.getpid()  # last, or another thread could use the parent's connection
         return self._lock
