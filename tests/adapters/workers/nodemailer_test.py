@@ -386,6 +386,25 @@ class Reuse(Case):
         self.assertRegex(order, "^n*rrrn+$")
         self.assertEqual(self.logins(), 2)
 
+    def test_a_connection_that_was_idle_has_a_new_turn(self):
+        self.start_services()
+        self.result(self.begin("""
+            await send(pool);
+            late += 10000;
+            const { exchange } = Slots.prototype;
+            let asked = 0, left = Infinity;
+            Slots.prototype.exchange = function (line) { return asked += line.endsWith(' idle'), exchange.call(this, line); };
+            while (asked < 2) await sleep(10);
+            const news = Promise.all([1, 2].map(async () => { while (left-- > 0) await send(pool); }));
+            let isServed = false;
+            const reset = take(600).then((slot) => (isServed = true, slot.give()));
+            while (!isServed && await others.ask(`waiters host=${server.host}`) !== 'ok 1') await sleep(1);
+            left = 4;
+            await Promise.all([news, reset]);
+            others.close();
+            return 0;"""))
+        self.assertEqual(self.logins(), 1)
+
     def test_each_message_counts_once_and_only_after_its_login(self):
         self.start_services("message_rate = 3/h")
         with self.dropped_logins(1):

@@ -189,6 +189,7 @@ class Pool {
             const hasExpired = this.#isClosed || performance.now() - idleSince >= IDLE_MAX_MS;
             const answer = hasExpired ? 'no' : await link.keep(true);
             if (link.timer !== timer) return; // a message has taken it meanwhile
+            if (answer === 'yes') link.turnEndsAt = performance.now() + TURN_MS; // it has kept nobody waiting so far
             if (await this.#closesFor(link, answer)) return;
             link.hold('unref'); // after a restart of the service, there is a new socket
             timer.refresh();
