@@ -5,7 +5,8 @@
  *
  * It may, as long as each of its limits has a free slot. Otherwise it gives way to whoever waits.
  * A caller that does not wait is gone before anybody can give way, and leaves only a refusal. So
- * for an hour after such a refusal, no idle connection of this handle keeps a limit full.
+ * for an hour after a refusal at a full limit, no idle connection of this handle keeps that one
+ * full.
  *
  * This header is not installed, and only the services of the same release may call its functions.
  */

@@ -13,7 +13,8 @@ enum { LEAVE_FREE_MS = 3600 * 1000 };
 
 /* What the counters of a connection show together. */
 struct demand {
-    bool is_full, has_waiters;
+    uint32_t full[SLOTSHARE_COUNTERS_MAX], full_count; /* those without a free slot */
+    bool has_waiters;
     uint64_t refusals, takes;
 };
 
@@ -39,7 +40,8 @@ static void add_demand(const struct segment *segment, uint32_t index, struct dem
 
     const uint32_t generation = atomic_load_explicit(&counter->generation, memory_order_relaxed);
     if (!slot_is_available(segment, index, generation, clock_boot())) {
-        demand->is_full = true;
+        demand->full[demand->full_count] = index;
+        demand->full_count++;
         demand->has_waiters = demand->has_waiters || counter_has_waiters(segment, index);
     }
 }
@@ -79,12 +81,14 @@ bool slotshare_private_idle_slot_is_wanted(slotshare *handle, slotshare_slot slo
     }
 
     const uint64_t now = clock_coarse();
-    if (advance_watch(watch, &demand)) {
-        atomic_store_explicit(&handle->leaves_slot_free_until, now + LEAVE_FREE_MS,
-                              memory_order_relaxed);
+    const bool was_refused = advance_watch(watch, &demand);
+    bool is_wanted = demand.has_waiters;
+    for (uint32_t i = 0; i < demand.full_count; i++) {
+        _Atomic uint64_t *until = &handle->leaves_slot_free_until[demand.full[i] % IDLE_PLACES];
+        if (was_refused) {
+            atomic_store_explicit(until, now + LEAVE_FREE_MS, memory_order_relaxed);
+        }
+        is_wanted = is_wanted || now < atomic_load_explicit(until, memory_order_relaxed);
     }
-
-    const bool leaves_slot_free =
-        now < atomic_load_explicit(&handle->leaves_slot_free_until, memory_order_relaxed);
-    return demand.has_waiters || (demand.is_full && leaves_slot_free);
+    return is_wanted;
 }

@@ -129,6 +129,13 @@ class SocketTest(Case):
         self.assertEqual(self.call(SLOTSHARE, "override", "--host", HOST, "set", "0", "--for", "1h")[0], 0)
         self.assertEqual(holder.ask(f"keep id={first}"), "no")
 
+    def test_a_refusal_at_one_limit_ends_no_idle_connection_at_another(self):
+        holder = self.start_quota(f'[host "{HOST}"]\nconnections = 1\n[host "other.example"]\nconnections = 1\n')
+        first, second = (holder.ask(f"take host={host} wait=60").split()[1] for host in (HOST, "other.example"))
+        self.assertEqual([holder.ask(f"keep id={each} idle") for each in (first, second)], ["yes", "yes"])
+        self.assertEqual(self.connect().ask(f"take host={HOST}"), "full")
+        self.assertEqual([holder.ask(f"keep id={each} idle") for each in (first, first, second)], ["yes", "wanted", "yes"])
+
     def test_messages_get_a_rate_in_the_order_of_their_requests(self):
         clients = [self.start_quota(f'[host "{HOST}"]\nmessage_rate = 1/s\n'), self.connect()]
         for client in clients:
