@@ -19,8 +19,9 @@
 #include "base/macros.h"
 
 enum {
-    POLL_MS = 20,  /* between two attempts of a client that waits outside the library's queue */
-    IDLE_MS = 1000 /* between two calls of retry_waiting_requests() if no client polls */
+    POLL_MS = 20,    /* between two attempts of a client that waits outside the library's queue */
+    POLL_MIN_MS = 5, /* all such clients are resumed together, so one must not hurry them more */
+    IDLE_MS = 1000   /* between two calls of retry_waiting_requests() if no client polls */
 };
 
 int ms_until_deadline(const struct client *client) {
@@ -43,7 +44,7 @@ bool schedule_request_retry(struct service *service, struct client *client,
 
 void retry_no_later_than(struct service *service, uint64_t retry_ms) {
     if (retry_ms < POLL_MS) {
-        const int64_t due = service_clock() + (int64_t)retry_ms;
+        const int64_t due = service_clock() + (int64_t)MAX(retry_ms, POLL_MIN_MS);
         service->poll_at = MIN(due, service->poll_at);
     }
 }
