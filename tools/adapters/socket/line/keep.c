@@ -13,8 +13,8 @@
 #include "tools/adapters/socket/line/look.h"
 #include "tools/adapters/socket/line/refusal.h"
 
-static bool others_wait_for_slot(const struct service *service,
-                                 const struct slotshare_explanation *why) {
+static bool full_limit_has_waiters(const struct service *service,
+                                   const struct slotshare_explanation *why) {
     for (uint32_t i = 0; i < why->count; i++) {
         const struct slotshare_limit *limit = &why->counter[i];
         const bool has_no_free_slot = limit->seconds == 0 && !limit->would_admit;
@@ -44,7 +44,7 @@ void answer_whether_to_keep_connection(struct service *service, struct client *c
         return;
     }
 
-    bool is_wanted = others_wait_for_slot(service, &why);
+    bool is_wanted = full_limit_has_waiters(service, &why);
     if (!is_wanted && client->request.is_idle) {
         is_wanted =
             slotshare_private_idle_slot_is_wanted(handle, slot, &line_lease_of(lease)->idle);

@@ -60,10 +60,10 @@ bool count_may_succeed_in_time(const struct client *client, int result, uint64_t
 }
 
 /* By the age of the client instead, an old newsletter would always come before a password reset. */
-static int compare_newest_request_first(const void *a, const void *b) {
+static int compare_oldest_request_first(const void *a, const void *b) {
     const uint64_t first = (*(struct client *const *)a)->line_number;
     const uint64_t second = (*(struct client *const *)b)->line_number;
-    return (first < second) - (first > second);
+    return (first > second) - (first < second);
 }
 
 static void resume_polling_clients(struct service *service) {
@@ -79,10 +79,9 @@ static void resume_polling_clients(struct service *service) {
         }
     }
 
-    qsort(polling, count, sizeof(struct client *), compare_newest_request_first);
-    while (count > 0) {
-        count--;
-        struct client *client = polling[count];
+    qsort(polling, count, sizeof(struct client *), compare_oldest_request_first);
+    for (size_t i = 0; i < count; i++) {
+        struct client *client = polling[i];
         if (client->polls) { /* the loss of the segment ends all waits */
             end_wait(client);
             client->resume(service, client);
