@@ -42,7 +42,8 @@ static inline bool has_reported(const struct account_entry *entry) {
 }
 
 /** Rule 42: return true if the account assumes a share for the member that no grant has named, and
- * that the member may be unable to use so far. Until it has reported, its `cap` is 0. */
+ * that the member may be unable to use so far. In a new account, `cap` is 0 until the member
+ * reports. */
 static inline bool awaits_explicit_grant(const struct account_entry *entry) {
     return entry->grant == 0 && entry->cap < entry->share;
 }

@@ -16,11 +16,11 @@
  *
  * Take a limit of 12 and three members, each with a reserve of 1. A is elected, and C is off:
  *
- *                                                   connections    quota
- *     A is elected                                      12           12
- *     A and B join, and can each take 4                  4            4
- *     C is gone, 38 s after the election                 1            4   C may have sent them
- *     one window later                                   1            1
+ *                                                       connections  quota
+ *     A is elected                                          12         12
+ *     A and B join in their sessions, and can each use 4     4          4
+ *     C is gone, 38 s after the election                     1          4   C may have sent them
+ *     one window later                                       1          1
  *
  * If an offline note says that C has used at most 2 of the quota, the third row has 2 instead.
  *
@@ -104,8 +104,7 @@ static bool history_is_unknown(uint64_t now, const struct counter *counter,
 /* Return true if the account can lack events of this member. Rule 60: a member that has omitted
  * quotas from its lists must first send a record of this one.
  * @param offline_note_suffices  the inherited offline note bounds the usage of the members that it
- * covers
- */
+ *                               covers */
 static bool entry_may_lack_usage(const struct core *core, uint64_t now,
                                  const struct account *account, const struct counter *counter,
                                  const struct peer *peer, bool offline_note_suffices) {
@@ -146,8 +145,9 @@ static bool must_keep_unaccounted(const struct core *core, uint64_t now,
 
     /* Rule 45: unless an offline note includes the reports of its members, it can lack what they
      * sent before a limit was lowered. That matters for a raise, as long as such mail counts. Say
-     * that C has sent 10 as its base share of 30, the limit falls to 12, and the note has only C's
-     * new base share of 4. If the limit rose to 30 again, 26 would seem to be left, and not 20. */
+     * that C has sent its base share of 10 under a limit of 30, the limit falls to 12, and the note
+     * has only C's new base share of 4. If the limit rose to 30 again, 26 would seem to be left,
+     * and not 20. */
     const bool offline_note_suffices = !limit_rises || core->quota.inherited.reported ||
                                        offline_usage_has_expired(core, now, counter);
     for (int i = 0; i < core->peers; i++) {

@@ -8,8 +8,8 @@
  * counter or NULL. A share is never more than `outstanding`. A join of the kind CORE_JOIN_VALID
  * comes *in a session* of an earlier coordinator, so what it lists is the member's own.
  *
- * Take a limit of 12 and three members, each with a base share of 4 and a reserve of 1. C joins,
- * and nothing is unaccounted:
+ * Take a limit of 12 connections and three members, each with a base share of 4 and a reserve of 1.
+ * C joins, and nothing is unaccounted:
  *
  *     A and B have   C holds              free   C's share
  *          6         1                     5         4      raised to its base share

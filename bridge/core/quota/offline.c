@@ -282,7 +282,8 @@ bool offline_note_covers_member(const struct core *core, const struct peer *peer
            peer->lead.joined == CORE_JOIN_NO;
 }
 
-/* Rule 56: once the note no longer covers a member, its usage is unknown until it is admitted. */
+/* Rule 56: once the note no longer covers a member, its usage is unknown until it is admitted or,
+ * after a partial list, until it reports that quota. */
 void offline_note_ends_for_member(struct core *core, const struct peer *peer) {
     if (peer->holds && offline_note_covers_member(core, peer)) {
         core->quota.usage_known = false;
