@@ -245,6 +245,9 @@ json_t *quota_breakdown(struct daemon *daemon, const char *counter) {
     /* The rest counts as set aside only if a reason for that was found. */
     const json_int_t set_aside =
         json_array_size(breakdown.reasons) > reasons_for_assumed ? breakdown.rest : 0;
+    const bool lacks_coordinator =
+        is_shared &&
+        (daemon_coordinator(daemon) == 0 || core_has_minority_leader(daemon->core, daemon->now));
     /* clang-format off */
     return json_pack("{s:o, s:i, s:I, s:I, s:I, s:b, s:b, s:o}",
         "counter", text_to_json_string(breakdown.match.counter),
@@ -253,7 +256,7 @@ json_t *quota_breakdown(struct daemon *daemon, const char *counter) {
         "assumed", (json_int_t)breakdown.assumed,
         "set_aside", set_aside,
         "stored", breakdown.match.seconds > CONF_SECONDS_STORED,
-        "lacks_coordinator", is_shared && daemon_coordinator(daemon) == 0,
+        "lacks_coordinator", lacks_coordinator,
         "reasons", breakdown.reasons);
     /* clang-format on */
 }

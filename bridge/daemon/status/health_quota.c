@@ -32,9 +32,16 @@ static const char state_or_drop_the_usage[] =
     "to free all senders of a limit, run 'slotshare quota set-used limit:NAME 0' on that host; "
     "if you know how much of a quota is used, state it: slotshare quota set-used COUNTER NUMBER";
 
-/* Without a coordinator, `quota set-used` lets no more mail go, so it is not advised. */
+/* Without a coordinator that has a majority, `quota set-used` lets no more mail go, so it is not
+ * advised. */
 static const char *advice_if_coordinated(const struct daemon *daemon, const char *advice) {
-    return daemon->conf->clustered && daemon_coordinator(daemon) == 0 ? NULL : advice;
+    if (!daemon->conf->clustered) {
+        return advice;
+    }
+
+    const bool lacks_coordinator =
+        daemon_coordinator(daemon) == 0 || core_has_minority_leader(daemon->core, daemon->now);
+    return lacks_coordinator ? NULL : advice;
 }
 
 int64_t daemon_quota_expiry_time(uint64_t left_ms) {

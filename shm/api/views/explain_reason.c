@@ -18,12 +18,23 @@
 #include "shm/limits/caps.h"
 #include "shm/table/rate_window.h"
 
+/* Explain why a host without a session cannot use a reserve that would have room for the mail. */
+static void describe_withheld_reserve(const struct slotshare_limit *limit, char *text,
+                                      size_t size) {
+    (void)snprintf(text, size,
+                   "this host has no session with the cluster, and others may have used its "
+                   "part of the limit of %d: mail waits until it reaches a coordinator, or "
+                   "until that mail no longer counts",
+                   limit->limit);
+}
+
 /* Explain why a rate limit admits or refuses a connection. */
 static void describe_rate_limit(const struct segment *segment, const struct slotshare_limit *limit,
                                 const struct decision_facts *facts, bool lacks_session, char *text,
                                 size_t size) {
     const int events = (int)facts->events;
     const bool has_room = facts->has_room;
+    const bool needs_larger_share = events > limit->share && limit->retry_ms == UINT64_MAX;
     const char *where = segment_is_clustered(segment) ? " in the cluster" : "";
     char subject[48];      /* such as "one more" */
     char outlook[96] = ""; /* such as ": one more can begin in 3 s"; "": no time is known */
@@ -44,7 +55,14 @@ static void describe_rate_limit(const struct segment *segment, const struct slot
                        "send it to fewer at a time (Postfix: default_destination_recipient_limit = "
                        "%d; Exim: SLOTSHARE_MAX_RCPT = %d; Haraka: always_split)",
                        events, limit->limit, limit->seconds, limit->limit, limit->limit);
-    } else if (events > 1 && events > limit->share && limit->retry_ms == UINT64_MAX) {
+    } else if (lacks_session && events > limit->share && events > limit->reserve) {
+        (void)snprintf(text, size,
+                       "this host has no session with the cluster, and its reserve of %d is too "
+                       "small for %s: mail waits until it reaches a coordinator",
+                       limit->reserve, events > 1 ? subject : "any mail");
+    } else if (needs_larger_share && lacks_session) {
+        describe_withheld_reserve(limit, text, size);
+    } else if (needs_larger_share && events > 1) {
         (void)snprintf(
             text, size, "%s needs more than this host's share of %d (%d of %d used%s within %u s)",
             subject, limit->share, limit->cluster_in_use, limit->limit, where, limit->seconds);
@@ -63,11 +81,7 @@ static void describe_rate_limit(const struct segment *segment, const struct slot
                        "this rate limit holds mail for one period after slotshare's start%s",
                        outlook);
     } else if (lacks_session) {
-        (void)snprintf(text, size,
-                       "this host has no session with the cluster, and others may have used its "
-                       "part of the limit of %d: mail waits until it reaches a coordinator, or "
-                       "until that mail no longer counts",
-                       limit->limit);
+        describe_withheld_reserve(limit, text, size);
     } else if (limit->in_use < limit->share) {
         (void)snprintf(text, size,
                        "this host does not know yet what others have used of its part: it requests "

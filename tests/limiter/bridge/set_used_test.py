@@ -19,6 +19,10 @@ def sends_as(node, sender, count):
     return node.ask("run", "--host", "mx.example", "--sender", sender, "--recipients", str(count), "--wait", "1", "true")[0] == 0
 
 
+def explains(node, recipients):
+    return " ".join(node.ask("explain", "--host", "mx.example", "--sender", "anna", "--recipients", str(recipients))[1].split())
+
+
 def usage_file(node):
     return next(pathlib.Path(node.state).glob("*.starts"))
 
@@ -235,12 +239,37 @@ class Members(Stating):
                 self.assertNotRegex(text, "if you know how much|to free all senders")
                 self.assertIn("mail under quotas waits", text)
             self.assertFalse(sends_as(first, "anna", 1))
+            self.assertIn("until it reaches a coordinator, or until that mail no longer counts", explains(first, 2))
+            self.assertRegex(explains(first, 150), "too small for a message with 150 recipients: mail waits until it reaches a coordinator(?!,)")
 
             for node in second, third:  # as the warning advises
                 first.ask("member", "remove", node.name, "--dead", "--wait", "0")
             wait_for("a session", first.has_session)
             self.state(first, 20)
             self.sends_the_rest(first, 580)
+
+    def test_a_host_without_a_reserve_waits_only_for_a_coordinator(self):
+        with Cluster("reserve = 0%\n" + EACH, count=2) as cluster:
+            alone, other = cluster.nodes
+            wait_for("a session", alone.has_session)
+            other.kill()
+            wait_for("the end of the session", lambda: not alone.has_session())
+            self.assertRegex(explains(alone, 1), "its reserve of 0 is too small for any mail: mail waits until it reaches a coordinator(?!,)")
+
+    def test_no_statement_is_advised_under_a_coordinator_without_a_majority(self):
+        with Cluster("take_over_after = 6\n" + QUOTA) as cluster:
+            first, second, third = self.started(cluster)
+            self.sends(first, 20)
+            boot(first)
+            self.shows(first, OFFER)
+            for node in second, third:
+                node.kill()
+            wait_for("the take-over", lambda: first.status()["minority"])
+            self.assertTrue(json.loads(first.ask("explain", "--host", HOST, "--json")[1])["counters"][-1]["quota"]["lacks_coordinator"])
+            for command in ("explain", "--host", HOST), ("status", "--verbose"):
+                text = " ".join(first.ask(*command)[1].split())
+                self.assertIn("assumed", text)
+                self.assertNotRegex(text, "if you know how much|to free all senders")
 
     def test_an_overdrawn_quota_stops_no_other_sender_on_a_host_that_is_left_alone(self):
         with Cluster(EACH, count=2) as cluster:
