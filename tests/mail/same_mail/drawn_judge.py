@@ -14,6 +14,7 @@ from kit.trials import fates
 from kit.trials.limits import Limit, over_rate
 
 LATE_S = 120
+FULL = 0.9  # the part of a short rate that a mail server reaches
 BUSY = 2  # a busy host answers 421 to further connections
 CONNECT_TIMEOUT_S = {"postfix": 30, "exim": 135}  # Exim waits for as long as the kernel repeats its SYN
 STALLING = ("hangs", "is unreachable")
@@ -61,6 +62,7 @@ class Record:
     sent: dict = dataclasses.field(default_factory=dict)  # (message, recipient): when it was submitted
     arrived: dict = dataclasses.field(default_factory=dict)  # a key of fates.keys(): when it has first arrived
     queued: set = dataclasses.field(default_factory=set)  # the messages that are in the queue at the end
+    suspended: set = dataclasses.field(default_factory=set)  # recipients that Postfix has not tried after a busy host's 421s
     stopped: tuple = ()  # from when until when the operator has stopped or restarted something
     left_while_stopped: int = 0
     processes: int = 0  # the most that have delivered mail at once
@@ -109,11 +111,11 @@ def is_full(record, destination, targets, at):
     if limit.connections:
         return connections_at(record, targets, at) >= limit.connections
     if limit.connects:
-        return sum(at - limit.connects[1] <= began <= at for target in targets for began in target.attempts) >= limit.connects[0]
+        return sum(at - limit.connects[1] <= began <= at for target in targets for began in target.attempts) >= FULL * limit.connects[0]
     allowed, window = limit.messages or limit.recipients
     used = sum(at - window <= counted <= at for target in targets for session in target.sessions
                for counted in counted_in(record, destination, session))
-    return used + (destination.width if limit.recipients else 1) > allowed
+    return used + (destination.width if limit.recipients else 1) > allowed or (window <= 60 and used >= FULL * allowed)
 
 
 def is_connected_to(behaviours, record, destinations, at):
@@ -159,7 +161,7 @@ def late_mail(without, limited):
     spans = {id(destination): spans_of_room(limited, destination) for destination in (*limited.destinations, None)}
     for key, arrived_alone in sorted(without.arrived.items()):
         mail = key[:2]
-        if mail not in without.sent or mail not in limited.sent:
+        if mail not in without.sent or mail not in limited.sent or key[1] in limited.suspended:
             continue
         destination = limited.destination_of(key[1])
         due = limited.sent[mail] + arrived_alone - without.sent[mail]

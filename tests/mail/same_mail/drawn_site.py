@@ -9,6 +9,7 @@ import contextlib
 import math
 import os
 import random
+import re
 import threading
 import time
 
@@ -183,6 +184,8 @@ def site(rows, seed, t):
         step()
 
     record.queued = t.servers[0].identities_in_queue()
+    suspended = re.findall(r"to=<(\S+)>, .* temporarily suspended: host \S+ refused to talk to me: 421", t.log())
+    record.suspended = {to for to in suspended if (its := record.destination_of(to)) and its.has("answers 421 when busy")}
     record.close(t.ledger, syns)
     t.record = record
 
