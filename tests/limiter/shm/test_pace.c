@@ -150,6 +150,8 @@ PLACE_TEST(a_domain_has_a_pace_of_its_own, NULL) {
 PLACE_TEST(the_advised_rule_slows_a_sender_without_a_domain, NULL) {
     slotshare *handle = open_with(place, GOOGLE "[defaults]\n" DOMAIN_RATE_RULE "\n");
     assert_true(is_slowed_by(handle, "a,uid:33", OF_SHOP));
+    assert_true(is_slowed_by(handle, "a,from:bounce-1@shop.example", OF_SHOP));
+    assert_false(may_send(handle, "a,from:bounce-2@shop.example"));
 }
 
 PLACE_TEST(what_is_slowed, NULL) {

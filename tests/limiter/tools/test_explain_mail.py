@@ -63,6 +63,8 @@ class Mail(SendersCase):
     def test_exims_mail_with_room_waits_for_a_queue_run(self):
         self.begin(FAR)
         self.assertIn("exim -q", self.answer({"name": "limit:far", "queued": 3}, tried_only=True))
+        failed = {"recent": [1, 1, 0, 0], "total": [1, 1, 0, 0]}
+        self.assertIn("exim -qf", self.answer({"name": "limit:far", "queued": 3, "outcomes": failed}, tried_only=True))
         self.assertNotIn("exim -q", self.answer({"name": "limit:far", "queued": 3}))
 
     def test_the_row_of_all_senders_is_stuck_only_if_no_other_is(self):
