@@ -60,6 +60,7 @@ static void describe_rate_limit(const struct segment *segment, const struct slot
                        "this host has no session with the cluster, and its reserve of %d is too "
                        "small for %s: mail waits until it reaches a coordinator",
                        limit->reserve, events > 1 ? subject : "any mail");
+        /* NOLINTNEXTLINE(bugprone-branch-clone): the cases between the two go before the second */
     } else if (needs_larger_share && lacks_session) {
         describe_withheld_reserve(limit, text, size);
     } else if (needs_larger_share && events > 1) {

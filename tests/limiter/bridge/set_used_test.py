@@ -240,7 +240,8 @@ class Members(Stating):
                 self.assertIn("mail under quotas waits", text)
             self.assertFalse(sends_as(first, "anna", 1))
             self.assertIn("until it reaches a coordinator, or until that mail no longer counts", explains(first, 2))
-            self.assertRegex(explains(first, 150), "too small for a message with 150 recipients: mail waits until it reaches a coordinator(?!,)")
+            self.assertRegex(explains(first, 150),
+                             "too small for a message with 150 recipients: mail waits until it reaches a coordinator(?!,)")
 
             for node in second, third:  # as the warning advises
                 first.ask("member", "remove", node.name, "--dead", "--wait", "0")
@@ -254,7 +255,8 @@ class Members(Stating):
             wait_for("a session", alone.has_session)
             other.kill()
             wait_for("the end of the session", lambda: not alone.has_session())
-            self.assertRegex(explains(alone, 1), "its reserve of 0 is too small for any mail: mail waits until it reaches a coordinator(?!,)")
+            self.assertRegex(explains(alone, 1),
+                             "its reserve of 0 is too small for any mail: mail waits until it reaches a coordinator(?!,)")
 
     def test_no_statement_is_advised_under_a_coordinator_without_a_majority(self):
         with Cluster("take_over_after = 6\n" + QUOTA) as cluster:
