@@ -209,6 +209,14 @@ class Backend(Case):
             self.assertRaises(Held, backend.send_messages, messages(1))
         self.assertEqual(len(self.relay.peers), 1)
 
+    def test_open_leaves_the_wait_to_the_messages(self):
+        backend = mail.get_connection(slotshare={"wait": 100 * PATIENCE})
+        self.addCleanup(backend.close)
+        with self.take_the_slot():
+            self.assertFalse(backend.open())
+        self.assertTrue(backend.open())
+        self.assertEqual(backend.connection.wait, 100 * PATIENCE)
+
     def test_a_subclass_can_log_in_by_itself(self):
         with self.own_login() as backend:
             self.assertEqual([backend.send_messages([message]) for message in messages(2)], [1, 1])

@@ -30,6 +30,7 @@ __all__ = ["EmailBackend"]
 
 _DEFAULTS: dict[str, Any] = {"is_relay": True, "wait": 600}
 _IDLE_MAX_S = 60
+_OPEN_WAIT_S = 1  # the first message waits, too, and a web request must not wait twice
 
 
 class _Held(Held, smtplib.SMTPException):
@@ -173,13 +174,17 @@ class EmailBackend(smtp.EmailBackend):  # type: ignore[misc]  # Django has no ty
             if type(self).open is not EmailBackend.open:  # a subclass would go on to use the connection, as for XOAUTH2
                 return False
 
-            is_new = None
+            is_new, options = None, self.slotshare
+            self.slotshare = {**options, "wait": min(options["wait"], _OPEN_WAIT_S)}
             try:
                 is_new = super().open()
                 return is_new
             except Held:  # programs handle that for each message
                 return False
             finally:
+                self.slotshare = options
+                if isinstance(self.connection, _Client):
+                    self.connection.wait = options["wait"]
                 self._end_call(keeps_client=is_new is not None)
 
     def close(self) -> None:
