@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* Print the answer of `pause` and `resume` (answer.h) for people. Each gap is a line with "NOT". */
+/* Print the answer of `pause` and `resume` (answer.h) as text. Each gap is a line with "NOT". */
 #include <inttypes.h>
 #include <string.h>
 
