@@ -7,6 +7,8 @@
  * The output is one object: "sections" has an entry for each limit (see describe_limit()),
  * "first" has the names that have priority by [defaults], "source_names" has the names that
  * source_address assigns to addresses, and "is_cluster" says whether the file has a [cluster].
+ * "per_sender" has a flag for each section. It stands apart, because during an upgrade the script
+ * of 0.9.0 can read this, and fails at an unknown field of a section.
  */
 #include <sysexits.h>
 
@@ -86,7 +88,6 @@ static json_t *describe_limit(const struct conf *conf, const struct conf_limit *
         {"is_unlimited", json_boolean(limit->limit < 0 && limit->hours == 0)},
         {"per_binding", json_boolean((count_per & CONF_PART_BINDING) != 0)},
         {"per_address", json_boolean(conf_counts_per_address(limit))},
-        {"per_sender", json_boolean((count_per & CONF_PART_SENDER) != 0)},
         {"counts_messages", json_boolean(conf_counts_messages(limit->option))},
         {"is_recipient_quota", json_boolean(conf_counts_recipients(limit->option) &&
                                             limit->seconds > CONF_SECONDS_STORED)},
@@ -106,12 +107,16 @@ int list_sections(const char *path) {
     }
 
     json_t *sections = json_array();
+    json_t *per_sender = json_array();
     for (size_t i = 0; i < conf->limits; i++) {
         (void)json_array_append_new(sections, describe_limit(conf, &conf->limit[i]));
+        (void)json_array_append_new(per_sender,
+                                    json_boolean(conf_counts_per_sender(&conf->limit[i])));
     }
     /* clang-format off */
-    json_t *all = json_pack("{s:o, s:o, s:o, s:b}",
+    json_t *all = json_pack("{s:o, s:o, s:o, s:o, s:b}",
                             "sections", sections,
+                            "per_sender", per_sender,
                             "first", list_priority_names(conf, conf->first_all),
                             "source_names", list_source_names(conf),
                             "is_cluster", conf->clustered);
