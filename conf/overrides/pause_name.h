@@ -6,8 +6,10 @@
  *
  *     pause:from:WHO    --from WHO    lists senders
  *     pause:to:WHERE    --to WHERE    lists domains
- *     pause:mx:WHERE    --to WHERE    lists MX hosts; one [limit] would demand a match in both
- * lists pause:all         --all-mail    lists nothing
+ *     pause:mx:WHERE    --to WHERE    lists MX hosts
+ *     pause:all         --all-mail    lists nothing
+ *
+ * A receiver has two, because one [limit] would demand a match in both of its lists.
  *
  * This is a header, because shmstat does not link with conf/.
  */

@@ -14,13 +14,18 @@
 #include "bridge/daemon/audit/write.h"
 #include "bridge/daemon/driver/override_list.h"
 #include "bridge/daemon/overrides/change_gossip.h"
+#include "conf/overrides/pause.h"
 
+/* A pause that is in force already counts as lowering if it now ends later. */
 static bool override_lowers_limit(const struct daemon *daemon,
                                   const struct conf_override *override) {
     const struct conf_override *existing = conf_override_find(&daemon->changes.now, override);
     int32_t current_limit;
 
     if (existing != NULL && !existing->over) {
+        if (conf_override_is_pause(override)) {
+            return override->until > existing->until;
+        }
         current_limit = existing->limit;
     } else {
         current_limit = daemon_section_limit_in_force(daemon, override);

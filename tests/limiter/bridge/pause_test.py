@@ -123,6 +123,16 @@ class Pauses(unittest.TestCase):
         wait_for("the others follow", lambda: not leaves(first) and not leaves(second))
         self.assertFalse(leaves(third, "earlier"))
 
+    def test_a_longer_one_on_a_member_whose_bridge_is_down(self):
+        first, _, third = self.nodes
+        gaps(first, "pause", "--from", BOB, "--for", "1h")
+        third.stop()
+        until = json.loads(third.ask("pause", "--from", BOB, "--for", "2d", "--json")[1])["until"]
+
+        third.start()
+        wait_for("the later end", lambda: all(json.loads(node.ask("override", "list", "--json")[1])["pauses"][0]["until"] == until
+                                              for node in self.nodes))
+
     def test_clear_all_names_it(self):
         first, second, _ = self.nodes
         gaps(first, "pause", "--from", BOB)

@@ -8,6 +8,7 @@ import os
 import re
 import shlex
 import unittest
+from pathlib import Path
 
 from kit.members import start_bridge
 from kit.paths import SOURCE
@@ -141,6 +142,43 @@ class Pauses(PauseCase):
             self.reboot()
             self.assertTrue(self.leaves(sender))
         self.assertEqual(glob.glob(self.path("*.pauses")), [])
+
+    def test_a_reboot_with_another_name_keeps_it(self):
+        self.begin()
+        self.start_bridge()
+        self.type(f"pause --from {BOB}")
+        self.config(self.head.replace("[node]", "[node]\nname = renamed") + GOOGLE)
+        self.reboot()
+        self.assertFalse(self.leaves(BOB))
+
+    def test_a_pause_before_the_bridge_starts_replaces_the_stored_one(self):
+        self.begin()
+        self.start_bridge()
+        self.type(f"pause --from {BOB} --for 1h")
+        self.bridge.kill()
+        self.bridge.wait()
+        os.unlink(self.path("slotshare.seg"))
+
+        self.begin()
+        until = json.loads(self.type(f"pause --from {BOB} --json"))["until"]
+        self.start_bridge()
+        self.assertEqual([pause["until"] for pause in json.loads(self.type("status --json"))["pauses"]], [until])
+
+    def test_a_file_that_cannot_be_read_stays(self):
+        self.begin()
+        self.start_bridge()
+        self.type(f"pause --from {BOB}")
+        stored = Path(*glob.glob(self.path("*.pauses")))
+        text = stored.read_text()
+        stored.write_text(text.replace("bob", "rob"))
+        self.reboot()
+        self.type("resume --from nobody", BAD_CONFIG)
+        self.bridge.terminate()
+        self.bridge.wait()
+
+        stored.write_text(stored.read_text().replace("rob", "bob"))
+        self.reboot()
+        self.assertFalse(self.leaves(BOB))
 
     def test_json(self):
         self.begin()
