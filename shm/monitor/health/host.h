@@ -27,6 +27,8 @@ void host_check_mail_servers(const char *segment_path, const struct snapshot *sn
 json_t *host_list_ways_of_sending(const struct snapshot *snapshot);
 #define WAY_POSTFIX "Postfix"
 #define WAY_EXIM "Exim"
+#define WAY_HARAKA "Haraka"
+#define WAY_KUMOMTA "KumoMTA"
 #define WAY_GATE "the gate"
 #define WAY_BYPASS "a program" /**< that has SMTP connections without a slot */
 

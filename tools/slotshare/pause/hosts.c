@@ -84,6 +84,11 @@ static void add_gaps_of_ways(json_t *gaps, const json_t *ways, const struct paus
                           "the gate knows no senders, so mail through it goes on. Stop that "
                           "program, or pause its receivers");
     }
+    if (is_of_senders && field_find_by_name(ways, WAY_KUMOMTA) != NULL) {
+        answer_add_remark(gaps, "no-senders", /* command = */ NULL,
+                          "KumoMTA's only senders are its tenants, and their mail in its ready "
+                          "queues goes on. 'kcli suspend --tenant' stops that, too");
+    }
 }
 
 static json_t *append_host(json_t *hosts, const char *name, bool is_self, const json_t *ways) {

@@ -163,7 +163,24 @@ static void add_note_on_bounces(json_t *answer) {
                           "Exim does not bounce paused mail, but warns its senders of the delay");
     } else {
         answer_add_remark(notes, "bounce", /* command = */ NULL,
-                          "Paused mail bounces when its time in the mail server's queue is over");
+                          "Paused mail bounces when its time in the mail server's queue is over. "
+                          "A program without a queue gets an error, and must send it again");
+    }
+}
+
+/* A pause holds mail by the names that a program passes, and the libraries pass only the host that
+ * they connect to. Any host can have such a program, because an idle one does not show. */
+static void add_note_on_missing_names(json_t *notes, enum pause_kind kind) {
+    if (kind == PAUSE_FROM) {
+        answer_add_remark(notes, "no-senders", /* command = */ NULL,
+                          "A program that sends without a mail server goes on unless it names "
+                          "this sender, as Django and nodemailer do only with their option "
+                          "'sender'. The preloaded library names none. Stop such a program, or "
+                          "pause its relay");
+    } else if (kind == PAUSE_TO) {
+        answer_add_remark(notes, "relay", /* command = */ NULL,
+                          "If a program other than Postfix or Exim uses a relay, such as Django "
+                          "or nodemailer, its mail can go on until you pause that relay");
     }
 }
 
@@ -214,6 +231,7 @@ static int print_answer(const struct pause_change *change, bool as_json) {
 
     answer_add_hosts(answer, change);
     if (!change->ends) {
+        add_note_on_missing_names(json_object_get(answer, "notes"), change->target.name.kind);
         add_note_on_bounces(answer);
     }
     if (!change->ends && change->target.name.kind == PAUSE_FROM) {

@@ -186,6 +186,10 @@ static void add_note_on_other_senders(json_t *notes, const struct pause_change *
         answer_add_remark(notes, "other-sender", /* command = */ NULL,
                           "If a web site or another login sends with this address, that mail goes "
                           "on. Pause the site's local user, such as www-data, or that login");
+    } else if (strncmp(typed, "uid:", strlen("uid:")) == 0 || sender_find_user(typed) >= 0) {
+        answer_add_remark(notes, "other-sender", /* command = */ NULL,
+                          "If this user sends by SMTP, and not by the sendmail of Postfix or Exim, "
+                          "that mail goes on. Pause its login or its address");
     }
 }
 

@@ -59,12 +59,24 @@ static void print_remarks(const char *before, const json_t *remarks) {
     }
 }
 
-/* Print for what a host is paused. Without a known way of sending, claim no more than is sure. */
+/* Such a way shows under the name of whatever reports for it, such as slotshare-socket. */
+static bool is_way_of_library(const json_t *way) {
+    return answer_command_of_way(way) == NULL && !field_equals(way, "name", WAY_HARAKA) &&
+           !field_equals(way, "name", WAY_KUMOMTA) && !field_equals(way, "name", WAY_GATE);
+}
+
+/* Print for what a host is paused. Nothing shows which names a program passes to a library, so
+ * claim no more than is sure. */
 static void print_paused_host(const char *name, const json_t *ways, enum pause_kind kind) {
+    const char *subject = kind == PAUSE_FROM ? "sender" : "receiver";
+
     if (json_array_size(ways) == 0) {
-        print_wrapped(
-            INDENT, "%s: paused for the programs that ask slotshare%s", name,
-            kind == PAUSE_FROM ? " and name their sender. The preloaded library names none" : "");
+        print_text(name);
+        fputs(": paused for the programs that ask slotshare", stdout);
+        if (kind != PAUSE_ALL) {
+            printf(" and name this %s", subject);
+        }
+        putchar('\n');
         return;
     }
 
@@ -74,6 +86,9 @@ static void print_paused_host(const char *name, const json_t *ways, enum pause_k
     json_array_foreach(ways, i, way) {
         fputs(i == 0 ? ": paused (" : ", ", stdout);
         print_text(field_text(way, "name"));
+        if (kind != PAUSE_ALL && is_way_of_library(way)) {
+            printf(" if it names this %s", subject);
+        }
     }
     puts(")");
 }
