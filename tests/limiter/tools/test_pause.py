@@ -65,6 +65,7 @@ class Pauses(PauseCase):
                 (f"--from {BOB.title()}", [BOB, f"from:{BOB}"], ["eve@shop.example", "bob", "uid:0", ""]),
                 ("--from bob+x@shop.example", ["bob+x@shop.example", f"from:{BOB}"], [BOB]),
                 (f"--from from:{BOB}", [f"from:{BOB}"], [BOB]),
+                ("--from from:bob+x@shop.example", [f"from:{BOB}"], [BOB]),
                 ("--from root", ["root", "uid:0"], ["uid:1", "from:root@shop.example"]),
                 ("--from uid:root", ["uid:0"], ["root"]),
                 ("--from '*@shop.example'", [BOB, f"from:{BOB}"], ["bob@other.example"]),
@@ -92,11 +93,18 @@ class Pauses(PauseCase):
     def test_wrong_names_change_nothing(self):
         self.begin(GOOGLE + '[limit "mixed"]\nhosts = *.b.example !x.b.example\nconnections = 9\n')
         for words, status in (("", USAGE), (BOB, USAGE), (f"--to {BOB}", USAGE), ("--from ''", USAGE), (f"--from '<{BOB}>'", USAGE),
+                              (f"--from '{BOB} '", USAGE), (f"--from {BOB},eve@shop.example", USAGE),
+                              ("--from SRS0=ab=cd=shop.example=bob@forwarder.example", USAGE),
                               ("--from a --to b.example", USAGE), ("--all-mail --for 0s", USAGE), ("--all-mail --for 400d", USAGE),
                               ("--to gogle", BAD_CONFIG), ("--to mixed", BAD_CONFIG), ("--to 'a;b.example'", BAD_CONFIG),
                               ("--from uid:no-such-user", BAD_CONFIG)):
             self.type(f"pause {words}", status)
         self.assertEqual(self.type("override list"), "none\n")
+
+    def test_a_name_that_is_no_local_user(self):
+        self.begin()
+        self.assertIn("no such local user", " ".join(self.type("pause --from ww-data").split()))
+        self.assertNotIn("no such local user", " ".join(self.type("pause --from root").split()))
 
     def test_it_outlasts_any_file(self):
         self.begin(GOOGLE + EACH)
@@ -130,6 +138,8 @@ class Pauses(PauseCase):
     def test_a_reboot_keeps_it_only_with_a_bridge(self):
         self.begin()
         self.assertIn("A reboot ends this pause", self.type("pause --from early"))
+        self.type("pause --from other")
+        self.assertIn("A reboot can bring back", self.type("resume --from other"))
         self.start_bridge()
         self.assertNotIn("reboot", self.type(f"pause --from {BOB} --reason hacked"))
         for _ in range(2):

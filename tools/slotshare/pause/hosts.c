@@ -22,7 +22,7 @@ enum { POLL_MS = 100 };
 
 static bool has_entry_of_kind(const struct pause_target *target, const char *kind) {
     for (uint32_t i = 0; i < target->entries.overrides; i++) {
-        if (strcmp(pause_subject_of_entry(&target->entries.override[i]).kind, kind) == 0) {
+        if (strcmp(pause_subject_of_counter(target->entries.override[i].counter).kind, kind) == 0) {
             return true;
         }
     }
@@ -91,6 +91,25 @@ static void add_gaps_of_ways(json_t *gaps, const json_t *ways, const struct paus
     }
 }
 
+/* Nothing tells the name of a domain from that of an MX host, so this is no gap. */
+static void add_note_on_relay_of_exim(json_t *notes, const json_t *hosts,
+                                      const struct pause_target *target) {
+    size_t i;
+    const json_t *host;
+
+    json_array_foreach(hosts, i, host) {
+        const json_t *exim = field_find_by_name(json_object_get(host, "ways"), WAY_EXIM);
+        const char *relay = field_text(exim, "relay");
+        if (*relay != '\0' && !pause_target_covers(target, relay)) {
+            answer_add_remark(notes, "relay", /* command = */ NULL,
+                              "Exim sends through %s, so this holds its recipients at that domain, "
+                              "but not those behind an MX host of that name",
+                              relay);
+            return;
+        }
+    }
+}
+
 static json_t *append_host(json_t *hosts, const char *name, bool is_self, const json_t *ways) {
     json_t *host =
         json_pack("{s:o, s:b, s:o, s:[]}", "name", text_to_json_string(name), "self", is_self,
@@ -118,7 +137,8 @@ static void set_relay_of_postfix(json_t *way, const struct pause_target *target)
 
     visit_postfix_next_hops(note_paused_hop, &search);
     for (uint32_t i = 0; !search.is_found && i < target->entries.overrides; i++) {
-        const struct pause_subject subject = pause_subject_of_entry(&target->entries.override[i]);
+        const struct pause_subject subject =
+            pause_subject_of_counter(target->entries.override[i].counter);
         if (strcmp(subject.kind, "domain") == 0 && *relay.name == '\0') {
             query_postfix_route(subject.name, /* sender = */ "", &relay);
         }
@@ -243,11 +263,10 @@ static void add_lack_of_bridge(json_t *answer, const struct slotshare_segment_st
                           "the other hosts, because this host's bridge does not answer. Repeat "
                           "this command on one of them");
     }
-    if (!change->ends) {
-        answer_add_remark(json_object_get(answer, "notes"), "not-stored",
-                          json_string("systemctl restart slotshare-bridge"),
-                          "A reboot ends this pause here, unless this host's bridge stores it");
-    }
+    answer_add_remark(json_object_get(answer, "notes"), "not-stored",
+                      json_string("systemctl restart slotshare-bridge"),
+                      "A reboot %s this pause here, unless this host's bridge runs before",
+                      change->ends ? "can bring back" : "ends");
 }
 
 void answer_add_hosts(json_t *answer, const struct pause_change *change) {
@@ -283,6 +302,10 @@ void answer_add_hosts(json_t *answer, const struct pause_change *change) {
         add_member(hosts, member, change);
         add_note_if_not_stored(notes, field_text(member, "name"),
                                json_object_get(member, "pauses"));
+    }
+    if (has_entry_of_kind(&change->target, "domain") &&
+        has_entry_of_kind(&change->target, "host")) {
+        add_note_on_relay_of_exim(notes, hosts, &change->target);
     }
     if (reply == NULL) {
         add_lack_of_bridge(answer, &snapshot.segment.stat, change);

@@ -6,7 +6,7 @@
  *   2. set or end them: through a member's bridge, which gossips them, or else in the segment;
  *   3. look at what that has done on each host, and print it (answer.h).
  *
- * The answer rests only on step 3, so it is also true if step 2 has had no effect.
+ * Whether a host is called paused rests only on step 3.
  */
 #include "tools/slotshare/pause/pause.h"
 
@@ -128,7 +128,8 @@ static json_t *list_held_mail(const struct pause_target *target) {
     json_t *holds = json_array();
 
     for (uint32_t i = 0; i < target->entries.overrides; i++) {
-        const struct pause_subject subject = pause_subject_of_entry(&target->entries.override[i]);
+        const struct pause_subject subject =
+            pause_subject_of_counter(target->entries.override[i].counter);
         (void)json_array_append_new(holds, json_pack("{s:s, s:o}", "kind", subject.kind, "name",
                                                      text_to_json_string(subject.name)));
     }
@@ -335,13 +336,15 @@ const struct command command_pause = {
         "\n"
         "JSON: format (1), pause (its option), until (seconds since 1970), done (false: there\n"
         "is a gap), and bounces_after_s (if it is known). The arrays:\n"
-        "  holds  kind (login, address, user, senders, domain, host or all), name, and for a\n"
-        "         sender queued (on this host)\n"
-        "  hosts  name, self, done, gaps, and ways: name and obeys of each way that it sends by\n"
+        "  holds  kind (login, address, user, sender-domain, domain, host or all), name, and\n"
+        "         for a sender queued (on this host)\n"
+        "  hosts  name, self, done, gaps, and ways: name and obeys of each way that it sends by,\n"
+        "         and of a mail server relay and lifetime_s (of its queue), if they are known\n"
         "  gaps   why some mail is not paused: cause, text, and perhaps command. The causes are\n"
         "         no-contact, unconfirmed, too-old, bridge-down, pending, off, without-slot,\n"
         "         no-senders, relay, other-sender and lost-login\n"
-        "  notes  the same fields",
+        "  notes  the same fields. The causes are bounce, delete, not-stored, queue-unread,\n"
+        "         open-connections, no-senders, relay and other-sender",
     .options = option_rows,
     .operands = "",
     .exits = "  0      paused on all hosts\n"

@@ -77,14 +77,13 @@ static void count_mail(const json_t *groups, const char *meant, json_t *holds, j
 }
 
 static void drop_senders_of_entry(const struct slotshare_pause_entry *entry, void *others) {
-    static const char part[] = ",sender:";
-    const char *listed = strstr(entry->counter, part);
+    const struct pause_subject subject = pause_subject_of_counter(entry->counter);
     const char *sender;
     json_t *count;
     void *next;
 
     json_object_foreach_safe((json_t *)others, next, sender, count) {
-        if (listed != NULL && pause_name_covers(listed + strlen(part), sender)) {
+        if (subject.is_sender && pause_name_covers(subject.name, sender)) {
             (void)json_object_del(others, sender);
         }
     }
@@ -190,6 +189,10 @@ static void add_note_on_other_senders(json_t *notes, const struct pause_change *
         answer_add_remark(notes, "other-sender", /* command = */ NULL,
                           "If this user sends by SMTP, and not by the sendmail of Postfix or Exim, "
                           "that mail goes on. Pause its login or its address");
+    } else {
+        answer_add_remark(notes, "other-sender", /* command = */ NULL,
+                          "This is only a login, because this host has no such local user. For a "
+                          "user of another host, repeat this command there");
     }
 }
 
@@ -211,6 +214,11 @@ void answer_add_queued_mail(json_t *answer, const struct pause_change *change) {
             count_mail(json_object_get(queue, "mail"), meant, holds, others);
             add_gap_if_logins_are_lost(gaps, queue);
             add_note_on_deleting(notes, holds, server);
+        } else if (server != NULL) {
+            answer_add_remark(notes, "queue-unread", /* command = */ NULL,
+                              "The queue of %s could not be read, which takes root. So it is "
+                              "unknown whether mail with this address counts for another sender",
+                              field_text(way, "name"));
         }
         json_decref(queue);
     }

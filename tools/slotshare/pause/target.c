@@ -51,8 +51,11 @@ const char *pause_target_init(struct pause_target *target, const struct pause_op
         target->name.kind = PAUSE_FROM;
         target->typed = options->from;
         if (name_normalize_listed_sender(options->from, name) <= 0 ||
-            strpbrk(options->from, "<>") != NULL) {
-            return "--from takes a login, a plain address, a local user, or *@DOMAIN";
+            strpbrk(options->from, "<>, \t\r\n") != NULL) {
+            return "--from takes one login, plain address or local user, or *@DOMAIN";
+        }
+        if (begins_with(name, "srs0=") || begins_with(name, "srs1=")) {
+            return "that address is one of SRS. Pause the original sender that it contains";
         }
     } else if (options->to != NULL) {
         target->name.kind = PAUSE_TO;
@@ -135,6 +138,8 @@ static const char *add_senders(struct pause_target *target) {
         pause_format_sender_without_login(typed, other_form);
     } else if (is_login && sender_find_user(typed) >= 0) {
         (void)snprintf(other_form, sizeof other_form, "uid:%ld", sender_find_user(typed));
+    } else if (begins_with(typed, "from:") && strchr(typed, '@') != NULL) {
+        pause_format_sender_without_login(typed + strlen("from:"), other_form);
     }
 
     const bool is_added =
@@ -213,16 +218,16 @@ static const char *kind_of_sender(const char *sender) {
     if (begins_with(sender, "uid:")) {
         return "user";
     }
-    return *sender == '*' ? "senders" : "login";
+    return *sender == '*' ? "sender-domain" : "login";
 }
 
-struct pause_subject pause_subject_of_entry(const struct conf_override *entry) {
+struct pause_subject pause_subject_of_counter(const char *counter) {
     struct pause_subject subject = {.kind = "all"};
     struct name_parts parts;
     const struct slotshare_connection *names = &parts.connection;
     const char *name = "";
 
-    (void)name_split_counter(entry->counter, &parts);
+    (void)name_split_counter(counter, &parts);
     const struct identity from = identity_split(names->binding);
     if (*from.sender != '\0') {
         subject = (struct pause_subject){.kind = kind_of_sender(from.sender), .is_sender = true};
@@ -253,7 +258,8 @@ bool pause_name_covers(const char *listed, const char *name) {
 
 bool pause_target_covers(const struct pause_target *target, const char *name) {
     for (uint32_t i = 0; i < target->entries.overrides; i++) {
-        if (pause_name_covers(pause_subject_of_entry(&target->entries.override[i]).name, name)) {
+        if (pause_name_covers(pause_subject_of_counter(target->entries.override[i].counter).name,
+                              name)) {
             return true;
         }
     }

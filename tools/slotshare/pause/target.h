@@ -21,12 +21,12 @@ const char *pause_target_add_new_entries(struct pause_target *target, slotshare 
 
 /** What an entry holds. */
 struct pause_subject {
-    const char *kind; /**< "login", "address", "user", "senders", "domain", "host" or "all" */
+    const char *kind; /**< login, address, user, sender-domain, domain, host or all */
     bool is_sender;
     char name[SLOTSHARE_DOMAIN_MAX + 1]; /**< as limits list it */
 };
 
-struct pause_subject pause_subject_of_entry(const struct conf_override *entry);
+struct pause_subject pause_subject_of_counter(const char *counter);
 
 /** Return whether a name that limits list, which can be a pattern, covers a sender or a receiver.
  */

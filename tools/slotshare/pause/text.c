@@ -18,7 +18,7 @@ static void print_held_mail(const json_t *held) {
         {"login", "from the login ", ""},
         {"address", "from ", " without a login"},
         {"user", "from the local user ", ""},
-        {"senders", "from each login and address ", ""},
+        {"sender-domain", "from each login and address ", ""},
         {"domain", "to the domain ", ""},
         {"host", "to the MX host or relay ", ""},
         {"all", "all mail, also incoming mail that is passed on by SMTP", ""},
