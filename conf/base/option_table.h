@@ -18,10 +18,21 @@
 
 enum { OPTION_WORDS = 5 };
 
+/** Which characters of a value in the file reach its setter. A ';' after a blank always begins a
+ * comment, and typographic spaces always become plain ones. */
+enum option_syntax {
+    /** Numbers, keywords, host names. Typographic quotes and dashes, and the apostrophe, become
+     * ASCII '"' and '-'. Quotes around the value go, and a word with '#' begins a comment. */
+    OPTION_ASCII,
+    OPTION_NAMES,    /**< paths and bindings: the same, but typographic quotes and dashes stay */
+    OPTION_FREE_TEXT /**< all quotes, dashes and '#' stay */
+};
+
 struct option {
     const char *name;
     unsigned sections; /**< bits 1 << enum section_kind: the sections that can have it */
     void (*set)(struct parse *parse); /**< stores the value, or reports an error */
+    enum option_syntax syntax;        /**< only for the configuration file */
     bool argument;                    /**< for options such as "member NAME = ..." */
     bool repeats;                     /**< can appear more than once in its section */
     bool alias;                       /**< a short name for the option in the row before */

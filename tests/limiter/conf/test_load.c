@@ -269,6 +269,17 @@ TEST(forms_of_lines) {
     assert_int_equal(conf->limit[1].line, 11);
 }
 
+TEST(each_syntax_keeps_its_characters) {
+    struct conf *conf = support_conf("[node]\n"
+                                     "segment = ‘a–b’ #1\n"
+                                     "state = \"/Müller’s/a–b#2\" #3\n"
+                                     "[defaults]\n"
+                                     "blocked = \"Müller’s\" – it's#4;5 ; 6\n");
+    assert_string_equal(conf->segment, "a-b");
+    assert_string_equal(conf->state, "/Müller’s/a–b#2");
+    assert_non_null(strstr(conf->replies, "\"müller’s\" – it's#4;5\n"));
+}
+
 TEST(long_lines_that_are_not_cut) {
     char text[8192];
     char comment[3000];
