@@ -5,7 +5,10 @@
  * Read the state of a segment, for monitors. These functions never write to the segment, so a
  * read-only handle is enough. Workers continue meanwhile, so two values can be from different
  * moments, but each one is consistent. You can call all functions from any thread. None is
- * async-signal-safe. Later versions can add fields at the end of a structure.
+ * async-signal-safe.
+ *
+ * Later versions can add fields at the end of a structure that a visitor receives. The caller
+ * allocates struct slotshare_segment_stat, so that one never changes.
  */
 #include "slotshare.h"
 
