@@ -25,7 +25,7 @@
 enum {
     RESEND_MS = 200,  /* the interval at which a statement is repeated */
     GOSSIP_MS = 2500, /* until usage gossip has brought the new sum to all workers */
-    FIRST_VERSION_WITH_STATEMENTS = 4000, /* 0.4.0, as SLOTSHARE_VERSION_NUMBER encodes it */
+    FIRST_VERSION_WITH_STATEMENTS = 4000, /* 0.4.0, as wire.proto encodes it */
     REDUCE_ALL = INT32_MAX,               /* as the `reduction` of correct_count() */
 };
 
