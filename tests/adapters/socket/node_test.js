@@ -90,8 +90,10 @@ async function earlierService(other) {
     hello = 'ok protocol=1 version=0.3.0';
     assert((await new Slots(other).acquire({ host, sender: 'bob', send: true })).slot);
     await assert.rejects(new Slots(other).attempt({ host }));
-    hello = 'ok protocol=1 version=0.4.0';
-    await assert.rejects(new Slots(other).acquire({ host, sender: 'bob', send: true }));
+    for (const version of ['0.4.0', '0.10.0', '1.0.0']) { // as text, 0.10.0 is before 0.4.0
+        hello = `ok protocol=1 version=${version}`;
+        await assert.rejects(new Slots(other).acquire({ host, sender: 'bob', send: true }));
+    }
     service.close();
 }
 
