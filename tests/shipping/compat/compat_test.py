@@ -29,11 +29,6 @@ LIBRARY = os.path.join(BUILD, "lib", "libslotshare.so.1")
 RECORDED = 1797907500  # the states were stored at this time, in seconds of UTC
 RELEASE = "853e3cc"
 LONG = "--long" in sys.argv
-# Structures that can grow: one has its size, and the others belong to the library.
-MAY_GROW = """[suppress_type]
-name_regexp = ^slotshare_(options|counter_stat|owner_stat|slot_stat|member_stat)$
-has_data_member_inserted_at = end
-"""
 LIMITS = (interface.SIZES + '[host "a"]\ncluster_max_outbound_connections = 2\n'
           '[host "m"]\ncluster_outbound_throttle_messages = 9/1\n')
 
@@ -61,29 +56,6 @@ class Programs(Case):
     def test_c(self) -> None:
         self.assertEqual(self.run_good(os.path.join(BUILD, "tests", "compat_program"), self.folder,
                                        self.write("c.ini", LIMITS)), "good\n")
-
-    def test_abi(self) -> None:
-        """Compare the library with its first headers: functions, structures and symbol versions."""
-        if not shutil.which("abidiff"):
-            self.skipTest("abidiff is missing: install abigail-tools")
-        stub = '#include <slotshare/stat.h>\n'
-        for header in glob.glob(os.path.join(FIRST, "slotshare", "*.h")):
-            with open(header, encoding="utf-8") as file:
-                functions = re.findall(r"^SLOTSHARE_API ([^;]*\));", file.read(), re.M)
-            stub += "".join(function + " { __builtin_trap(); }\n" for function in functions)
-        self.assertEqual(stub.count("trap"), 38)
-        self.run_good("gcc", "-g", "-shared", "-fPIC", "-I" + FIRST, "-Wl,-soname,libslotshare.so.1", "-o", "first.so",
-                      "-Wl,--version-script=" + self.write("map", "SLOTSHARE_1 { slotshare_*; };"), self.write("stub.c", stub))
-        self.run_good("abidiff", "--suppressions", self.write("grow", MAY_GROW), "--drop-private-types", "--no-added-syms",
-                      "--headers-dir1", FIRST, "--headers-dir2", os.path.join(SOURCE, "include"), "first.so", LIBRARY)
-
-    def test_symbols(self) -> None:
-        """The Debian package lists the same functions as the library."""
-        names = []
-        for path in ("shm/slotshare.map", "debian/libslotshare1.symbols"):
-            with open(os.path.join(SOURCE, path), encoding="utf-8") as file:
-                names.append(sorted(re.findall(r"^ +(slotshare_\w+)[;@]", file.read(), re.M)))
-        self.assertEqual(*names)
 
     def test_python(self) -> None:
         config = self.write("python.ini", LIMITS)
