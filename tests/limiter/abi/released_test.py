@@ -48,7 +48,7 @@ def bad_addition(name: str, value: str, old: dict[str, str]) -> str | None:
         return "the structure cannot grow; add another one, and a function for it"
     size = int(old[f"size {structure}"])
     if int(value.split()[-1]) < size:  # also in the padding, which an older caller need not have cleared
-        return f"a new field must begin after the {size} bytes that were released"
+        return f"a new field must begin after the {size} bytes that were released; align it to 8"
     return None
 
 
