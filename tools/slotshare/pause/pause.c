@@ -180,8 +180,8 @@ static void add_note_on_missing_names(json_t *notes, enum pause_kind kind) {
                           "pause its relay");
     } else if (kind == PAUSE_TO) {
         answer_add_remark(notes, "relay", /* command = */ NULL,
-                          "If a program other than Postfix or Exim uses a relay, such as Django "
-                          "or nodemailer, its mail can go on until you pause that relay");
+                          "Mail that Django, nodemailer or another program sends straight to a "
+                          "relay can go on until you pause that relay");
     }
 }
 
