@@ -91,16 +91,17 @@ class Sender:
         return is_sent
 
 
-class Contract(Case):
-    """A subclass names its Sender in `kind`. The other attributes are all in which holders may differ. The cases verify
-    them, and table_test.py compares them with the manual."""
+class Pauses(Case):
+    """The part of the contract that also fits clients_test.py. A subclass names its Sender in `kind`. The other attributes are all in
+    which holders may differ. The cases verify them, and table_test.py compares them with the manual."""
 
     kind = Sender
     waits_out_a_pause = False  # its programs may have no queue, so it waits for as long as they ask
     counts_connection_as_message = False
     sees_inside_tls = True
     knows_senders = True
-    says_of_senders = ""  # what `slotshare pause --from` answers if it knows none
+    knows_sender_of_queued_mail = True
+    says_of_senders = "only with their option 'sender'"  # in the answer of `slotshare pause --from`; any host can have such a program
     pauses_open_connections = True
     reports_outcomes = True
     reports_queue = False
@@ -127,6 +128,57 @@ class Contract(Case):
     def sender(self, wait_s=WAIT_S):
         return self.kind(self.host, MX, wait_s)
 
+    def deliver_first_message(self):
+        self.assertTrue(self.sender().deliver())
+
+    def pause(self, *option):
+        status, answer = self.host.call("slotshare", "pause", *option)
+        return status, " ".join(answer.split())
+
+    def test_pauses(self):
+        """A pause holds new mail, and the next message of an open connection. If it cannot, its answer says so."""
+        self.prepare(limit(20))  # so that the slots of closed connections delay nothing
+        self.deliver_first_message()
+        for option, is_its_mail in ((("--from", LOGIN), True), (("--to", MX), True), (("--all-mail",), True),
+                                    (("--from", "eve@sender.example"), False), (("--to", "other.example"), False)):
+            with self.subTest(option):
+                is_of_sender = option[0] == "--from"
+                early = self.sender(1)
+                self.assertTrue(early.connect() and early.send())
+                status, answer = self.pause(*option)
+                if is_of_sender:
+                    self.assertIn(self.says_of_senders, answer)
+                self.assertEqual(status, 75 if is_of_sender and "NOT" in self.says_of_senders else 0, answer)
+
+                is_free = not is_its_mail or (is_of_sender and not self.knows_senders)
+                goes_on = not self.pauses_open_connections or (is_of_sender and not self.knows_sender_of_queued_mail)
+                self.assertEqual(self.sender(1).deliver(), is_free)
+                self.assertEqual(self.sends_in_open_connection(early), is_free or goes_on)
+                if not is_free and not self.pauses_open_connections:
+                    self.assertIn("already open", answer)
+                early.close()
+                if self.waits_out_a_pause and not is_free:
+                    self.resume_beside_waiting_mail(option)
+                else:
+                    self.host.shell(shlex.join(("slotshare", "resume", *option)))
+                    eventually("its mail leaves", self.sender().deliver)
+
+    def resume_beside_waiting_mail(self, option):
+        before = len(self.receiver.mails)
+        delivery = self.threads.submit(self.sender().deliver)
+        self.assertRaises(TimeoutError, delivery.result, 1)
+        self.host.shell(shlex.join(("slotshare", "resume", *option)))
+        self.assertEqual((delivery.result(), len(self.receiver.mails)), (True, before + 1))
+
+    @staticmethod
+    def sends_in_open_connection(sender):
+        try:
+            return sender.send()
+        except smtplib.SMTPServerDisconnected:
+            return False
+
+
+class Contract(Pauses):
     def is_admitted_at_once(self, sender):
         """The sender may wait twice as long, so an answer proves that the holder has not waited in vain."""
         return self.threads.submit(sender.connect).result(WAIT_S / 2)
@@ -213,39 +265,6 @@ class Contract(Case):
 
     def test_a_batch_with_tls(self):
         self.count_a_batch(has_tls=True)
-
-    # ---- pauses ----
-
-    def test_pauses(self):
-        """A pause holds new mail, and the next message of an open connection. If it cannot, its answer says so."""
-        self.prepare(limit(2))
-        self.assertTrue(self.sender().deliver())
-        for option, is_its_mail in ((("--from", LOGIN), True), (("--to", MX), True), (("--all-mail",), True),
-                                    (("--from", "eve@sender.example"), False), (("--to", "other.example"), False)):
-            with self.subTest(option):
-                is_blind = option[0] == "--from" and not self.knows_senders
-                early = self.sender(1)
-                self.assertTrue(early.connect() and early.send())
-                status, answer = self.host.call("slotshare", "pause", *option)
-                if is_blind:
-                    self.assertIn(self.says_of_senders, answer)
-                self.assertEqual(status, 75 if is_blind and "NOT" in self.says_of_senders else 0, answer)
-
-                is_free = is_blind or not is_its_mail
-                self.assertEqual(self.sender(1).deliver(), is_free)
-                self.assertEqual(self.sends_in_open_connection(early), is_free or not self.pauses_open_connections)
-                if not is_free and not self.pauses_open_connections:
-                    self.assertIn("already open", answer)
-                early.close()
-                self.host.shell(shlex.join(("slotshare", "resume", *option)))
-                eventually("its mail leaves", self.sender().deliver)
-
-    @staticmethod
-    def sends_in_open_connection(sender):
-        try:
-            return sender.send()
-        except smtplib.SMTPServerDisconnected:
-            return False
 
     # ---- reports ----
 

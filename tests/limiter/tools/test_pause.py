@@ -90,6 +90,16 @@ class Pauses(PauseCase):
                 self.assertEqual(leave(held), [True] * len(held))
                 self.type(f"resume {option}", BAD_CONFIG)
 
+    def test_it_says_which_mail_lacks_the_name(self):
+        self.begin()
+        for option, condition, note in ((f"--from {BOB}", " and name this sender", "only with their option 'sender'"),
+                                        ("--from root", " and name this sender", "If this user sends by SMTP"),
+                                        ("--to gmail.com", " and name this receiver", "until you pause that relay"),
+                                        ("--all-mail", "", "A program without a queue gets an error")):
+            answer = self.type(f"pause {option}")
+            self.assertIn(f"this host: paused for the programs that ask slotshare{condition}\n", answer)
+            self.assertIn(note, " ".join(answer.split()))
+
     def test_wrong_names_change_nothing(self):
         self.begin(GOOGLE + '[limit "mixed"]\nhosts = *.b.example !x.b.example\nconnections = 9\n')
         for words, status in (("", USAGE), (BOB, USAGE), (f"--to {BOB}", USAGE), ("--from ''", USAGE), (f"--from '<{BOB}>'", USAGE),
