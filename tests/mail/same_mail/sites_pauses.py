@@ -1,0 +1,73 @@
+# SPDX-License-Identifier: MIT
+"""Sites with `slotshare pause`, for the mail servers that tests/mail/month/pauses does not have."""
+
+import time
+
+from kit.trials.server_haraka import HOME
+from kit.trials.trial import site, to
+from advice_steps import FUNCTIONS
+from sites import HARAKA
+
+MALLORY, ALICE = "mallory@sender.example", "alice@sender.example"
+WATCH_S = 4  # so that mail that must not leave has had its chance
+
+
+def operator_types(t, line):
+    """Return the answer on one line."""
+    return " ".join(t.servers[0].host.run("sh", "-c", line, check=False).split()) if t.with_slotshare else ""
+
+
+@site(*HARAKA, "kumomta")
+def pauses(t):
+    """A sender, a domain, an MX host and all mail are paused in turn, each with queued and new mail. A bystander's mail passes."""
+    is_kumomta = t.options.server == "kumomta"
+    receiver = t.receiver("mx1.one.example", "one.example", message_s=0)
+    t.receiver("mx2.one.example", "one.example", preference=20)
+    t.receiver("mx.two.example", "two.example", message_s=0)
+    t.limit(host="mx1.one.example", connections=1)
+    t.options.nodes = 1
+    t.start(**{"tenants": True} if is_kumomta else {})
+
+    for option, bystander in ((f"--from {'mallory' if is_kumomta else MALLORY}", to("one.example", 2, ALICE)),
+                              ("--to one.example", to("two.example", 2, MALLORY)),
+                              ("--to mx1.one.example", to("two.example", 2, MALLORY)), ("--all-mail", [])):
+        receiver.flowing.clear()
+        t.until_arrived(t.send(to("one.example", 1, MALLORY)), "a message is in transfer")
+        held = t.send(to("one.example", 3, MALLORY))
+        answer = operator_types(t, f"slotshare pause {option}")
+        if is_kumomta and option.startswith("--from"):
+            held = []  # they are in a ready queue
+            time.sleep(2)  # the module remembers for a second that no limit needs tenants
+        else:
+            t.require("this host: paused" in answer and "NOT" not in answer, f"{option}: {answer}")
+        receiver.flowing.set()
+
+        held += t.send(to("one.example", 3, MALLORY))
+        t.until_arrived(t.send(bystander), f"other mail passes {option}")
+        time.sleep(WATCH_S)
+        t.require(t.missing(held) == len(held), f"{option} has held only {t.missing(held)} of {len(held)}")
+        operator_types(t, f"slotshare resume {option}")
+        t.finish()
+
+
+@site(*HARAKA)
+def off_during_a_pause(t):
+    """`slotshare haraka off` names the pause, and its mail leaves. The site restarts Haraka in place of systemd."""
+    t.receiver("mx.one.example", "one.example", message_s=0)
+    t.limit(host="mx.one.example", connections=2)
+    t.options.nodes = 1
+    t.start()
+    operator_types(t, f"""{FUNCTIONS}
+        pretend_systemd; lines loaded >/run/unit/LoadState; sed -i /slotshare/d {HOME}/config/plugins
+        slotshare haraka on --folder {HOME}; slotshare pause --from {MALLORY}""")
+    t.each("restart")
+    t.until_ready()
+
+    held = t.send(to("one.example", 2, MALLORY))
+    t.until_arrived(t.send(to("one.example", 1, ALICE)), "other mail passes")
+    t.require(t.missing(held) == len(held), "paused mail has left")
+    answer = operator_types(t, "slotshare haraka off")
+    t.require(f"the pause --from {MALLORY}" in answer, f"off says: {answer}")
+    if t.with_slotshare:
+        t.each("restart")
+    t.finish()
