@@ -6,6 +6,7 @@
  *   a smarthost), limits of the recipients' domains or MX hosts never see that mail.
  * - A tighter setting can hide a limit: the [global] default that comes with the providers'
  *   list, or a _rate_delay of Postfix.
+ * - A warm-up with an old date, as in a copied section, gives a cold address the full limit.
  *
  * The providers' list is the drop-in file that `slotshare providers on` writes. A negative limit
  * means unlimited. To section_matches_name(), a name of NULL is one that no section lists, so
@@ -13,6 +14,7 @@
  */
 #include "tools/slotshare/ineffective.h"
 
+#include <limits.h>
 #include <stdlib.h>
 #include <string.h>
 #include <strings.h>
@@ -299,6 +301,30 @@ static void warn_of_limit_above_default(const struct conf *conf) {
     }
 }
 
+/* ---- warm-ups ---- */
+
+static bool warm_up_has_ended(const struct conf *conf, const struct conf_limit *limit) {
+    return conf_has_warm_up(&limit->warm_up) &&
+           (uint32_t)conf_limit_during_open_hours(conf, limit) == limit->warm_up.last;
+}
+
+static void warn_of_ended_warm_ups(const struct conf *conf) {
+    for (const struct conf_limit *limit = conf->limit; limit < conf->limit + conf->limits;
+         limit++) {
+        if (!warm_up_has_ended(conf, limit)) {
+            continue;
+        }
+
+        char position[PATH_MAX];
+        char header[CONF_SECTION_TEXT];
+        conf_format_position(conf->file, conf->files, limit->line, position, sizeof position);
+        print_line(stderr,
+                   "warning: %s: the warm-up of %s has ended, so its full limit of %u applies. If "
+                   "the address is new, write today's date. Otherwise, remove this line.",
+                   position, section_format_header(limit, header), limit->warm_up.last);
+    }
+}
+
 void warn_of_ineffective_limits(const struct conf *conf) {
     struct relay relay;
     if (conf == NULL) {
@@ -306,6 +332,7 @@ void warn_of_ineffective_limits(const struct conf *conf) {
     }
 
     (void)fflush(stdout);
+    warn_of_ended_warm_ups(conf);
     warn_of_limit_above_default(conf);
     if (concerns_mail_server() && find_postfix_relay(&relay)) {
         warn_of_limits_behind_relay(conf, &relay);

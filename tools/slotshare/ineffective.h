@@ -2,8 +2,8 @@
 #pragma once
 /**
  * Warn of limits that are in force, but cannot act as their author expects: Postfix connects only
- * to a relay, or another setting is tighter. These warnings go to standard error, and change no
- * exit status. A `conf` of NULL is an unknown file.
+ * to a relay, another setting is tighter, or a warm-up has ended. These warnings go to standard
+ * error, and change no exit status. A `conf` of NULL is an unknown file.
  */
 #include "conf/conf.h"
 

@@ -9,6 +9,7 @@ import shutil
 import socket
 import subprocess
 import threading
+import time
 import unittest
 
 from kit.support import (BAD_CONFIG, BUILD, CONFIG, HOST, LIMIT, LIMIT_LINE, OS_ERROR, SHMSTAT, SLOTSHARE,
@@ -187,6 +188,21 @@ class Check(Case):
             "closed outside its hours",
             "[global]: no connections, so mail waits, for each domain",
             "[global]: at most 10 connections per 90 seconds"]))
+
+    def test_a_warm_up_that_has_ended(self):
+        """Each result also holds a day later, so midnight can pass during the test."""
+        for steps, age, has_ended in (("200 500 1000 4000", -9, False), ("200 500 1000 4000", 2, False),
+                                      ("200 500 1000 4000", 4, True), ("200 + 50%", 8, False), ("200 + 50%", 10, True)):
+            with self.subTest(steps=steps, age=age):
+                date = time.strftime("%Y-%m-%d", time.gmtime(time.time() - age * 86400))
+                path = self.config(f'[limit "new"]\nconnections = 10000\nwarm_up = {steps} daily from {date}\n')
+                status, out, errors = self.call(SLOTSHARE, "check", path)
+                self.assertEqual((status, len(out.splitlines())), (0, 2), out)
+                if has_ended:
+                    self.assertIn(f'{path}:3: the warm-up of [limit "new"] has ended, so its full limit of 10000', errors)
+                else:
+                    self.assertEqual(errors, "")
+                self.assertEqual(self.call(SLOTSHARE, "check", "--bridge", path)[2], "")
 
     def test_the_file_of_the_host_is_the_default(self):
         private = ["unshare", "--mount", *([] if os.getuid() == 0 else ["--map-root-user"]), "sh", "-ec",

@@ -321,8 +321,8 @@ const struct command command_check = {
     .details =
         "Prints all errors on standard error, as 'file:line: message'. If there are none,\n"
         "prints a summary on standard output, and then each limit in words. Prints a warning for\n"
-        "each valid line that looks like a mistake, and for a relayhost or _rate_delay of\n"
-        "Postfix that defeats a limit. The default FILE is\n"
+        "each valid line that looks like a mistake, for a warm-up that has ended, and for a\n"
+        "relayhost or _rate_delay of Postfix that defeats a limit. The default FILE is\n"
         "/etc/slotshare/slotshare.ini, or else the same below /usr/local.",
     .options = option_rows,
     .exits = "  0      the file is good\n"
