@@ -6,7 +6,7 @@ endforeach()
 # For programs in other languages. Install them with pip or npm, copy them, or add their folder to the
 # search path.
 install(DIRECTORY python/ DESTINATION ${CMAKE_INSTALL_DATADIR}/slotshare/python
-        PATTERN __pycache__ EXCLUDE PATTERN build EXCLUDE PATTERN *.egg-info EXCLUDE)
+        PATTERN __pycache__ EXCLUDE PATTERN build EXCLUDE PATTERN *.egg-info EXCLUDE PATTERN README.md EXCLUDE)
 # A wheel, too: users cannot build in the installed folder.
 execute_process(COMMAND /usr/bin/python3 -c "import setuptools, wheel" RESULT_VARIABLE lacks_wheel ERROR_QUIET)
 if(lacks_wheel)
@@ -28,16 +28,25 @@ else()
     install(FILES ${wheel} DESTINATION ${CMAKE_INSTALL_DATADIR}/slotshare/python)
 endif()
 install(FILES node/slotshare.js node/slotshare.d.ts node/package.json node/nodemailer-pool.js
-              node/nodemailer-transport.js node/nodemailer-transport.d.ts node/README.md
+              node/nodemailer-transport.js node/nodemailer-transport.d.ts
         DESTINATION ${CMAKE_INSTALL_DATADIR}/slotshare/node)
 # The plugin as a single file, too, for plugins/ of Haraka.
 install(FILES haraka-plugin-slotshare/index.js RENAME haraka.js
         DESTINATION ${CMAKE_INSTALL_DATADIR}/slotshare/node)
 set(haraka ${CMAKE_INSTALL_DATADIR}/slotshare/haraka-plugin-slotshare)
-install(FILES haraka-plugin-slotshare/index.js haraka-plugin-slotshare/package.json
-              haraka-plugin-slotshare/README.md node/slotshare.js
+install(FILES haraka-plugin-slotshare/index.js haraka-plugin-slotshare/package.json node/slotshare.js
         DESTINATION ${haraka})
 install(FILES haraka-plugin-slotshare/config/slotshare.ini DESTINATION ${haraka}/config)
+
+# Their READMEs link to the manual, which is installed elsewhere.
+foreach(adapter python node haraka-plugin-slotshare)
+    file(RELATIVE_PATH manual ${CMAKE_INSTALL_FULL_DATADIR}/slotshare/${adapter} ${CMAKE_INSTALL_FULL_DOCDIR}/docs)
+    set_property(DIRECTORY APPEND PROPERTY CMAKE_CONFIGURE_DEPENDS ${adapter}/README.md)
+    file(READ ${adapter}/README.md readme)
+    string(REPLACE "](../../../docs/" "](${manual}/" readme "${readme}")
+    file(WRITE ${CMAKE_CURRENT_BINARY_DIR}/readmes/${adapter}/README.md "${readme}")
+    install(FILES ${CMAKE_CURRENT_BINARY_DIR}/readmes/${adapter}/README.md DESTINATION ${CMAKE_INSTALL_DATADIR}/slotshare/${adapter})
+endforeach()
 
 script_command(haraka haraka-plugin-slotshare/setup/haraka)
 script_modules(haraka-plugin-slotshare/setup)

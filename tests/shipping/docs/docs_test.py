@@ -129,10 +129,11 @@ class Docs(unittest.TestCase):
 
     def test_links_of_the_installed_pages(self):
         with tempfile.TemporaryDirectory(prefix="slotshare-docs-") as folder:
-            subprocess.run(["cmake", "--install", BUILD, "--prefix", folder, "--component", "documentation"], check=True,
-                           stdout=subprocess.DEVNULL)
+            for part in "docs", "tools/adapters":
+                subprocess.run(["cmake", "--install", f"{BUILD}/{part}", "--prefix", folder], check=True, stdout=subprocess.DEVNULL)
             pages = glob.glob(os.path.join(folder, "**", "*.md"), recursive=True)
             self.assertGreater(len(pages), 15)
+            self.assertEqual(len([page for page in pages if "/share/slotshare/" in page]), 3, "the READMEs of adapters")
             self.assertEqual([page for page in pages if re.search("/(internals|tests)/", os.path.relpath(page, folder))], [])
             for page in pages:
                 with open(page, encoding="utf-8") as text:
