@@ -1,6 +1,7 @@
 #!/usr/bin/env -S sh -c 'exec "${0%/*}/../../kit/python" "$0" "$@"'
 # SPDX-License-Identifier: MIT
 """Check the pages of docs/: configuration files must be valid, and links must lead somewhere. examples_test.py runs the commands."""
+import functools
 import glob
 import json
 import os
@@ -65,6 +66,43 @@ class Docs(unittest.TestCase):
                                     "--binding", "a", "--domain", "d.example", "--host", host], capture_output=True, check=False)
             limits = [counter["limit"] for counter in json.loads(found.stdout)["counters"]]
             self.assertEqual(min(number for number in limits if number not in (None, -1)), limit, host)
+
+    def test_no_example_weakens_a_shipped_limit(self):
+        """Paste each configuration of the guides after `providers on`, and ask about each provider and each receiver that it names."""
+        folder = self.enterContext(tempfile.TemporaryDirectory(prefix="slotshare-docs-"))
+        os.mkdir(f"{folder}/slotshare.ini.d")
+        providers = read("../conf/providers.ini.example")
+        with open(f"{folder}/slotshare.ini.d/providers.ini", "w", encoding="utf-8") as file:
+            file.write(providers)
+
+        def receivers(text):
+            lists = re.findall(r'(?m)^(?:hosts = |domains = |\[host "|\[domain ")([^";\n]*)', text)
+            return {name.replace("*", "mx").lstrip("!") for names in lists for name in names.split()}
+
+        @functools.cache
+        def enforced(text, host):
+            with open(f"{folder}/slotshare.ini", "w", encoding="utf-8") as file:
+                file.write(text)
+            answer = subprocess.check_output([os.path.join(BUILD, "bin", "slotshare"), "explain", "--json", "--config", file.name,
+                                              "--address", "198.51.100.1", "--domain", host, "--host", host])
+            return [counter for counter in json.loads(answer)["counters"] if counter["limit"] not in (None, -1) and not counter["observed"]]
+
+        def is_as_tight(own, shipped, is_named):
+            """A count for each MX host, in place of one for each domain, multiplies the limit, unless it is for one named host."""
+            is_split_further = not set(own["counter"].split(",")) <= set(shipped["counter"].split(","))
+            return own["option"] == shipped["option"] and own["limit"] <= shipped["limit"] and (is_named or not is_split_further)
+
+        guides = [page for page in PAGES if not page.startswith(("reference/", "internals/"))]
+        examples = [(page, text) for page in guides + glob.glob("../tools/adapters/*/README.md", root_dir=DOCS)
+                    for _, kind, text in BLOCK.findall(read(page)) if kind == "ini"]
+        self.assertGreater(len(examples), 25)
+        for page, text in examples:
+            with self.subTest(page=page, text=text):
+                for host in sorted(receivers(providers + text) | {"mx.unknown.example"}):
+                    self.assertTrue(enforced("; nothing\n", host), host)
+                    for shipped in enforced("; nothing\n", host):
+                        self.assertTrue(any(is_as_tight(own, shipped, f'[host "{host}"]' in text) for own in enforced(text, host)),
+                                        f"{host} loses {shipped['counter']}")
 
     def test_no_recipe_multiplies_the_limit_of_an_address(self):
         """The recipes for customers and for priority, together. With count_per = binding instead, `check` warns."""
