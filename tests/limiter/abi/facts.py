@@ -8,7 +8,8 @@
     constant SLOTSHARE_FULL = 1 in enum slotshare_result
 
 The symbols come from the library. All else comes from the debug information of a small file that includes the
-headers. So it has the constants and types that no function names, and does not depend on how the library was built."""
+headers. So it has the constants and types that no function names, and does not depend on how the library was built.
+Of a macro that is no number, such as an initializer, the only fact is that it is defined."""
 import os
 import re
 import subprocess
@@ -17,7 +18,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 PRIVATE = "slotshare_private_"
-KEYWORD = {"structure_type": "struct", "union_type": "union", "enumeration_type": "enum"}
+KEYWORD = {"structure_type": "struct", "enumeration_type": "enum"}
 
 
 def run(*command: str | Path) -> str:
@@ -112,7 +113,9 @@ def facts_of(include: Path, symbols: dict[str, str]) -> dict[str, str]:
         macros = dict(re.findall(r"(?m)^#define (SLOTSHARE_\w+) ?(.*)", run("gcc", "-E", "-dM", "-I", include, source)))
         numbers = [name for name, body in macros.items() if re.match(r"[-(]*\d", body) and "_VERSION_" not in name]
         lines += [f"enum {{ MACRO_{name} = {name} }};" for name in sorted(numbers)]
-        lines += [f"typedef __typeof__({name}) FUNCTION_{name};" for name in sorted(symbols) if not name.startswith(PRIVATE)]
+        functions = [name for name in symbols if not name.startswith(PRIVATE)]
+        functions += re.findall(r"static inline [^(]*\b(slotshare_\w+)\(", run("gcc", "-E", "-I", include, source))
+        lines += [f"typedef __typeof__({name}) FUNCTION_{name};" for name in sorted(functions)]
         source.write_text("\n".join(lines) + "\n")
         run("gcc", "-c", "-g", "-fno-eliminate-unused-debug-types", "-I", include, source, "-o", program)
         entries = read_dwarf(program)

@@ -31,10 +31,6 @@ def released() -> dict[str, str]:
     return dict(re.findall(r"(?m)^(\w.*?) = (.*)$", RECORD.read_text()))
 
 
-def may_change(name: str) -> bool:
-    return name.startswith("symbol " + PRIVATE) or name.removeprefix("size ") in MAY_GROW
-
-
 def bad_addition(name: str, value: str, old: dict[str, str]) -> str | None:
     """Return what is wrong with a fact that no release has."""
     kind, _, subject = name.partition(" ")
@@ -53,7 +49,7 @@ def bad_addition(name: str, value: str, old: dict[str, str]) -> str | None:
 
 
 def breaks(old: dict[str, str], new: dict[str, str]) -> list[str]:
-    kept = {name: value for name, value in old.items() if not may_change(name)}
+    kept = {name: value for name, value in old.items() if name.removeprefix("size ") not in MAY_GROW}
     found = [f"{name}: was {value}, is {new.get(name, 'missing')}" for name, value in kept.items() if new.get(name) != value]
     for name, value in new.items():
         is_added = name not in kept and old.get(name) != value
@@ -106,6 +102,7 @@ class Comparison(unittest.TestCase):
     def test_edits_that_break(self):
         for expected, *edit in (
                 ("function slotshare_file", "stat.h", r"char \*path, size_t size", "char *path, int size"),
+                ("function slotshare_is_full", "slotshare.h", "inline int slotshare_is_full", "inline int slotshare_has_no_room"),
                 ("type slotshare_pace_visitor", "stat.h", r"int \(\*slotshare_pace_visitor", "void (*slotshare_pace_visitor"),
                 ("field struct slotshare_pace_stat.per_minute", "stat.h", "unsigned per_minute;", "float per_minute;"),
                 ("field struct slotshare_detail.section", "slotshare.h", r"char limit(\[SLOTSHARE_BINDING_MAX \+ 1\], )", r"char name\1"),
@@ -120,6 +117,8 @@ class Comparison(unittest.TestCase):
     def test_symbols_that_break(self):
         self.assertEqual(self.breaks_after(symbols=SYMBOLS | {"slotshare_count": "SLOTSHARE_9"}), ["symbol slotshare_count"])
         self.assertEqual(self.breaks_after(symbols=SYMBOLS | {PRIVATE + "new": "SLOTSHARE_PRIVATE"}), [f"symbol {PRIVATE}new"])
+        without_refund = {name: version for name, version in SYMBOLS.items() if name != PRIVATE + "refund"}
+        self.assertEqual(self.breaks_after(symbols=without_refund), [f"symbol {PRIVATE}refund"])
 
     def test_additions_break_nothing(self):
         self.assertEqual(self.breaks_after("stat.h", r"(?s)(struct slotshare_pace_stat \{.*?)\n\};", r"\1\nint64_t more; };"), [])
