@@ -41,7 +41,8 @@ class Transport(libraries_test.Program):
     start_holder = staticmethod(start_service)
 
     def command(self):
-        modules = next(TOOLS.glob("nodemailer/7.*/node_modules"))
+        modules = next(TOOLS.glob("nodemailer/7.*/node_modules"), None)
+        assert modules, "run tools/setup full"
         return "env", f"NODE_PATH={modules}", "node", HERE / "nodemailer_program.js", self.name, str(self.wait_s), *self.login
 
 

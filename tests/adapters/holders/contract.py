@@ -93,7 +93,7 @@ class Sender:
 
 class Pauses(Case):
     """The part of the contract that also fits clients_test.py. A subclass names its Sender in `kind`. The other attributes are all in
-    which holders may differ. The cases verify them, and table_test.py compares them with the manual."""
+    which holders may differ. The cases verify them, and table_test.py compares most with the manual."""
 
     kind = Sender
     waits_out_a_pause = False  # its programs may have no queue, so it waits for as long as they ask
