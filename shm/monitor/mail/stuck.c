@@ -49,7 +49,10 @@ static bool is_used_up(const struct bound *bound, unsigned recipients) {
 
 int64_t mail_held_in_vain_s(const struct mail_class_view *class, int64_t *room_since,
                             int64_t tried_at, int64_t held_at, int64_t now_ms) {
-    bool is_in_vain = held_at != 0;
+    /* Without a session, this host cannot use the room, and has a warning of its own. */
+    const bool lacks_session = class->why.clustered && !class->why.session;
+
+    bool is_in_vain = held_at != 0 && !lacks_session;
     for (unsigned i = 0; i < class->limits.count; i++) {
         is_in_vain &= !is_used_up(&class->limits.bound[i], class->recipients);
     }

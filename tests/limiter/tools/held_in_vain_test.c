@@ -55,6 +55,15 @@ TEST(a_drain_does_not_explain_it) {
     assert_int_equal(hold_for(300), 300);
 }
 
+TEST(the_time_without_a_session_does_not_count) {
+    begin();
+    view.why.clustered = 1;
+    assert_int_equal(hold_for(400), 0);
+    view.why.session = 1;
+    assert_int_equal(hold_for(299), 0);
+    assert_int_equal(hold_for(1), 300);
+}
+
 TEST(mail_that_may_be_gone_raises_nothing) {
     begin();
     assert_int_equal(hold_for(200), 0);
