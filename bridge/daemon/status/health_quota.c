@@ -29,7 +29,12 @@ enum {
 static const char state_the_usage[] =
     "if you know how much of a quota is used, state it: slotshare quota set-used COUNTER NUMBER";
 static const char state_or_drop_the_usage[] =
-    "to free all senders of a limit, run 'slotshare quota set-used limit:NAME 0' on that host; "
+    "to drop that for all senders of a limit, run 'slotshare quota set-used limit:NAME 0' on that "
+    "host; if you know how much of a quota is used, state it: slotshare quota set-used COUNTER "
+    "NUMBER";
+/* What is set aside can be stated only for one counter at a time. */
+static const char state_the_usage_or_suspend[] =
+    "to free all senders of a limit, give it 'enforce = no' until then; "
     "if you know how much of a quota is used, state it: slotshare quota set-used COUNTER NUMBER";
 
 /* Without a coordinator that has a majority, `quota set-used` lets no more mail go, so it is not
@@ -77,13 +82,13 @@ static void add_quarantined_quota_problems(const struct daemon *daemon, struct p
          */
         const struct core_quarantine_age *ages = &notes.quarantine_age[i];
         const bool is_unbounded = ages->uncounted < window_ms && ages->bound == 0;
-        const struct problem_facts facts = {.kind = "quota-set-aside",
-                                            .advice =
-                                                advice_if_coordinated(daemon, state_the_usage),
-                                            .level = PROBLEM_WARNING,
-                                            .node = "",
-                                            .about = committed->quarantined[i],
-                                            .cost = cost};
+        const struct problem_facts facts = {
+            .kind = "quota-set-aside",
+            .advice = advice_if_coordinated(daemon, state_the_usage_or_suspend),
+            .level = PROBLEM_WARNING,
+            .node = "",
+            .about = committed->quarantined[i],
+            .cost = cost};
 
         const bool has_just_begun = ages->changed < 2 * (uint64_t)daemon->timers.session;
         const bool ends_soon = ages->changed + SETTLE_MS >= window_ms;
@@ -122,7 +127,7 @@ static void add_assumed_usage_problem(struct daemon *daemon, enum control_cause 
         [CONTROL_CAUSE_BOOT] =
             {.about = "crash",
              .description = "slotshare was not stopped cleanly, so quotas are a little lower",
-             .amount = "up to 2% of each quota"},
+             .amount = "up to 2% of each quota, or a few messages of a small one,"},
         [CONTROL_CAUSE_STATE] = {.about = "state",
                                  .description = "its state was lost",
                                  .amount = "all that it could have sent under each quota"},

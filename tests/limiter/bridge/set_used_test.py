@@ -219,6 +219,20 @@ class Members(Stating):
             self.state(first, 40)
             self.sends_the_rest(first, 560)
 
+    def test_the_advice_frees_all_senders_of_what_is_set_aside(self):
+        with Cluster(EACH, count=2) as cluster:
+            first, off = cluster.nodes
+            wait_for("mail before the fault", lambda: sends_as(first, "anna", 1))
+            off.kill()
+            boot(first)
+            self.remove_dead(first, off)
+            wait_for("the advice", lambda: "give it 'enforce = no'" in " ".join(first.ask("status")[1].split()))
+            wait_for("the warning without a sender", lambda: "is set aside" in first.ask("explain", "--host", "mx.example")[1])
+            self.assertFalse(sends_as(first, "bob", 200))
+
+            first.reload(cluster.config_of(first, EACH + "enforce = no\n"))
+            wait_for("mail of a new sender", lambda: sends_as(first, "bob", 200))
+
     def test_a_host_that_is_left_alone_before_all_have_returned_says_that_mail_waits(self):
         with Cluster(EACH + QUOTA) as cluster:
             first, second, third = self.started(cluster)
@@ -236,7 +250,7 @@ class Members(Stating):
             explanation = " ".join(first.ask("explain", "--host", "mx.example", "--sender", "anna")[1].split())
             self.assertIn("mail waits until it reaches a coordinator", explanation)
             for text in explanation, " ".join(first.ask("status")[1].split()):
-                self.assertNotRegex(text, "if you know how much|to free all senders")
+                self.assertNotRegex(text, "if you know how much|all senders of a limit")
                 self.assertIn("mail under quotas waits", text)
             self.assertFalse(sends_as(first, "anna", 1))
             self.assertIn("until it reaches a coordinator, or until that mail no longer counts", explains(first, 2))
@@ -271,7 +285,7 @@ class Members(Stating):
             for command in ("explain", "--host", HOST), ("status", "--verbose"):
                 text = " ".join(first.ask(*command)[1].split())
                 self.assertIn("assumed", text)
-                self.assertNotRegex(text, "if you know how much|to free all senders")
+                self.assertNotRegex(text, "if you know how much|all senders of a limit")
 
     def test_an_overdrawn_quota_stops_no_other_sender_on_a_host_that_is_left_alone(self):
         with Cluster(EACH, count=2) as cluster:

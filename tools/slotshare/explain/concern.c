@@ -129,9 +129,23 @@ static bool is_for_other_domain(const struct question *question) {
 
 /* ---- selecting the problems and the failing row ---- */
 
+static bool is_quota_of_senders(const struct conf_limit *limit) {
+    return limit->seconds > CONF_SECONDS_STORED && (limit->parts & CONF_PART_SENDER) != 0;
+}
+
+/* A question without a sender also concerns the quota that each sender has. */
 static bool has_quota(const struct findings *facts) {
     for (uint32_t i = 0; i < facts->why.count; i++) {
         if (facts->why.counter[i].seconds > CONF_SECONDS_STORED) {
+            return true;
+        }
+    }
+
+    if (facts->conf == NULL || *identity_split(facts->connection.binding).sender != '\0') {
+        return false;
+    }
+    for (size_t i = 0; i < facts->conf->limits; i++) {
+        if (is_quota_of_senders(&facts->conf->limit[i])) {
             return true;
         }
     }
