@@ -78,6 +78,8 @@ class Pauses(PauseCase):
                 ("--to 192.0.2.7", [{"host": "192.0.2.7"}], [{}]),
                 ("--to google", [google], [yahoo]),
                 ("--to yahoo", [yahoo], [google]),  # from the built-in list
+                ("--to outlook.com", [{"host": "hotmail-com.olc.protection.outlook.com"}], [google]),
+                ("--to mimecast", [{"host": "eu-smtp-inbound-1.mimecast.com"}, {"host": "za.mimecast.co.za"}], [google]),
                 ("--to partners", [{"domain": "p.example"}, {"domain": "q.example"}], [{}]),
                 ("--all-mail", [{}, google, ""], [])):
             def leave(mails):
@@ -110,6 +112,13 @@ class Pauses(PauseCase):
                               ("--from uid:no-such-user", BAD_CONFIG)):
             self.type(f"pause {words}", status)
         self.assertEqual(self.type("override list"), "none\n")
+
+    def test_each_provider_that_a_refusal_names_can_be_paused(self):
+        self.begin()
+        names = re.search(r"The providers are (.*)\. Nothing", self.type("pause --to microsoft", BAD_CONFIG))[1].split(", ")
+        self.assertLessEqual({"microsoft-365", "outlook.com"}, set(names))
+        for name in names:
+            self.type(f"pause --to {name}")
 
     def test_a_name_that_is_no_local_user(self):
         self.begin()

@@ -218,6 +218,8 @@ def run(command: str, selection: Selection, queues: Sequence[Queue]) -> int:
         origin = only_origin(selection, queues)
         count = sum(delete_all(queue, selection.sender, origin) for queue in queues if origin is not None)
         print(f"deleted {count} message{'s' * (count != 1)} of {sender}")
+        if count > 0 and isinstance(queues[0], EximQueue):
+            print("note: 'slotshare status' estimates Exim's queue, and can count them for some more minutes", file=sys.stderr)
         if mailserver.has_cluster(mailserver.usual_config()):
             print("note: the other hosts still have their mail of that sender. Repeat this command on each", file=sys.stderr)
     else:

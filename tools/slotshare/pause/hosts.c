@@ -255,6 +255,18 @@ static void add_note_if_not_stored(json_t *notes, const char *host, const json_t
     }
 }
 
+/* Nothing tells Exim that a pause has ended. */
+static void add_note_on_queue_runs(json_t *notes, const struct snapshot *snapshot) {
+    json_t *ways = host_list_ways_of_sending(snapshot);
+
+    if (field_find_by_name(ways, WAY_EXIM) != NULL) {
+        answer_add_remark(notes, "queue-run", json_string("exim -q"),
+                          "Exim sends this mail in its next queue run. To start one, run on each "
+                          "host");
+    }
+    json_decref(ways);
+}
+
 /* Add what follows from a bridge that does not answer. */
 static void add_lack_of_bridge(json_t *answer, const struct slotshare_segment_stat *stat,
                                const struct pause_change *change) {
@@ -306,6 +318,9 @@ void answer_add_hosts(json_t *answer, const struct pause_change *change) {
     if (has_entry_of_kind(&change->target, "domain") &&
         has_entry_of_kind(&change->target, "host")) {
         add_note_on_relay_of_exim(notes, hosts, &change->target);
+    }
+    if (change->ends) {
+        add_note_on_queue_runs(notes, &snapshot);
     }
     if (reply == NULL) {
         add_lack_of_bridge(answer, &snapshot.segment.stat, change);

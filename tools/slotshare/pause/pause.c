@@ -344,7 +344,7 @@ const struct command command_pause = {
         "         no-contact, unconfirmed, too-old, bridge-down, pending, off, without-slot,\n"
         "         no-senders, relay, other-sender and lost-login\n"
         "  notes  the same fields. The causes are bounce, delete, not-stored, queue-unread,\n"
-        "         open-connections, no-senders, relay and other-sender",
+        "         queue-run, open-connections, no-senders, relay and other-sender",
     .options = option_rows,
     .operands = "",
     .exits = "  0      paused on all hosts\n"

@@ -182,9 +182,11 @@ static void add_note_on_other_senders(json_t *notes, const struct pause_change *
                           answer_pause_command(change->client, "from", meant),
                           "This is only a login. For all senders at a domain of that name");
     } else if (*meant != '\0') {
-        answer_add_remark(notes, "other-sender", /* command = */ NULL,
-                          "If a web site or another login sends with this address, that mail goes "
-                          "on. Pause the site's local user, such as www-data, or that login");
+        answer_add_remark(
+            notes, "other-sender", /* command = */ NULL,
+            "If a web site or another login sends with this address, that mail goes "
+            "on. Repeat this command on a host that has such mail, which names its sender. "
+            "Or pause the site's local user, such as www-data, or that login");
     } else if (strncmp(typed, "uid:", strlen("uid:")) == 0 || sender_find_user(typed) >= 0) {
         answer_add_remark(notes, "other-sender", /* command = */ NULL,
                           "If this user sends by SMTP, and not by the sendmail of Postfix or Exim, "

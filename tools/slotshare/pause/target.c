@@ -147,30 +147,26 @@ static const char *add_senders(struct pause_target *target) {
     return is_added ? NULL : "this is not the name of a sender";
 }
 
-static bool lists_only(const struct conf *conf, const struct conf_limit *limit, uint8_t part) {
-    for (uint32_t i = 0; i < limit->selectors; i++) {
-        if (conf->selector[limit->selector + i].part != part) {
-            return false;
-        }
-    }
-    return limit->selectors > 0;
-}
-
 /* Add what a [limit] lists, if that is only hosts or only domains. This frees `conf`, which can be
- * NULL. @return false: it has no such [limit] */
-static bool add_receivers_of_limit(struct pause_target *target, struct conf *conf,
-                                   const char *name) {
+ * NULL.
+ * @param ignored  the parts whose lists do not matter
+ * @return false: it has no such [limit] */
+static bool add_receivers_of_limit(struct pause_target *target, struct conf *conf, const char *name,
+                                   unsigned ignored) {
     bool is_added = false;
 
     for (size_t i = 0; conf != NULL && i < conf->limits && !is_added; i++) {
         const struct conf_limit *limit = &conf->limit[i];
-        is_added =
-            limit->scope == SLOTSHARE_SCOPE_LIMIT && strcmp(limit->binding, name) == 0 &&
-            (lists_only(conf, limit, CONF_PART_HOST) || lists_only(conf, limit, CONF_PART_DOMAIN));
+        unsigned parts = 0;
+        for (uint32_t k = 0; k < limit->selectors; k++) {
+            parts |= conf->selector[limit->selector + k].part & ~ignored;
+        }
+        is_added = limit->scope == SLOTSHARE_SCOPE_LIMIT && strcmp(limit->binding, name) == 0 &&
+                   (parts == CONF_PART_HOST || parts == CONF_PART_DOMAIN);
 
         for (uint32_t k = 0; is_added && k < limit->selectors; k++) {
             const struct conf_selector *listed = &conf->selector[limit->selector + k];
-            is_added = add_receiver(target, listed->part, listed->name);
+            is_added = listed->part != parts || add_receiver(target, listed->part, listed->name);
         }
     }
 
@@ -178,19 +174,46 @@ static bool add_receivers_of_limit(struct pause_target *target, struct conf *con
     return is_added;
 }
 
+/* An entry of the list excepts only those hosts of its provider that have their own entries. */
+static bool add_receivers_of_provider(struct pause_target *target, const char *name) {
+    return add_receivers_of_limit(target, providers_load_list(), name, CONF_PART_NOT_HOST);
+}
+
+static const char *refuse_unknown_provider(void) {
+    static char text[1024];
+    struct conf *list = providers_load_list();
+    const char *separator = "";
+
+    FILE *out = fmemopen(text, sizeof text - 1, "w");
+    if (out != NULL) {
+        fputs("this is no provider, and no [limit] that lists only hosts or only domains. Write a "
+              "domain, or end the name of a host with a dot. The providers are",
+              out);
+        for (size_t i = 0; list != NULL && i < list->limits; i++) {
+            const struct conf_limit *limit = &list->limit[i];
+            if (limit->scope == SLOTSHARE_SCOPE_LIMIT && !conf_is_rate_limit(limit->option)) {
+                fprintf(out, "%s %s", separator, limit->binding);
+                separator = ",";
+            }
+        }
+        (void)fclose(out);
+    }
+
+    conf_free(list);
+    return text;
+}
+
 static const char *add_receivers(struct pause_target *target, slotshare *handle) {
     char name[SLOTSHARE_DOMAIN_MAX + 1];
     (void)name_normalize_domain(target->typed, name, SLOTSHARE_DOMAIN_MAX);
 
     /* A name without a dot is more often a mistyped provider than a host, which needs one at its
-     * end. A [limit] can be named after a domain, and then both are meant. */
-    const bool is_of_limit =
-        add_receivers_of_limit(target, slotshare_private_read_config(handle), name);
+     * end. A [limit] or a provider can be named after a domain, and then both are meant. */
+    const bool is_of_limit = add_receivers_of_limit(target, slotshare_private_read_config(handle),
+                                                    name, /* ignored = */ 0) ||
+                             add_receivers_of_provider(target, name);
     if (strpbrk(target->typed, ".:") == NULL) {
-        return is_of_limit || add_receivers_of_limit(target, providers_load_list(), name)
-                   ? NULL
-                   : "this is no provider, and no [limit] that lists only hosts or only domains. "
-                     "Write a domain, or end the name of a host with a dot";
+        return is_of_limit ? NULL : refuse_unknown_provider();
     }
 
     const bool is_added = name_is_valid_host(name_is_pattern(name) ? name + strlen("*.") : name) &&
