@@ -199,6 +199,8 @@ static void warm_up(struct sim *sim, struct day *day, int sixths) {
             return;
         }
         day->lowered = true;
+    } else if (day->lowered && sim->crowded != 0 && limits[0] > sim->config[last].limit[0]) {
+        return; /* docs/reference/cluster.md names this among the ways to exceed a quota */
     }
     add_file(sim, sim->config[sim->committed].mask, 0, limits);
     day->warmed_up = last + 1;
