@@ -47,3 +47,13 @@ bool host_process_matches(pid_t pid, const char *name, const char *argument);
 /** Return whether it is certain that no process has this name, and an argument that matches.
  * @param name, argument  patterns of fnmatch(3) */
 bool host_lacks_process(const char *name, const char *argument);
+
+/** The control groups of a process, which differ for each unit of systemd. */
+struct control_groups {
+    char text[2048]; /**< "": unknown */
+};
+
+struct control_groups host_control_groups_of(pid_t pid);
+
+/** As host_lacks_process(), but only for processes with that text of control groups; "": any. */
+bool host_lacks_process_in(const char *groups, const char *name, const char *argument);

@@ -83,7 +83,17 @@ bool host_process_matches(pid_t pid, const char *name, const char *argument) {
     return fnmatch("-b[!dw]*", first_argument, 0) != 0;
 }
 
+struct control_groups host_control_groups_of(pid_t pid) {
+    struct control_groups groups = {""};
+    (void)read_proc_pid_file(pid, "cgroup", groups.text, sizeof groups.text);
+    return groups;
+}
+
 bool host_lacks_process(const char *name, const char *argument) {
+    return host_lacks_process_in(/* groups = */ "", name, argument);
+}
+
+bool host_lacks_process_in(const char *groups, const char *name, const char *argument) {
     char comm[32];
 
     /* With hidepid, the processes of other users are unknown. */
@@ -103,7 +113,8 @@ bool host_lacks_process(const char *name, const char *argument) {
         }
 
         const pid_t pid = (pid_t)strtol(entry->d_name, NULL, 10);
-        runs = pid > 0 && host_process_matches(pid, name, argument);
+        runs = pid > 0 && host_process_matches(pid, name, argument) &&
+               (*groups == '\0' || strcmp(host_control_groups_of(pid).text, groups) == 0);
     }
     (void)closedir(processes);
     return !runs;

@@ -294,8 +294,9 @@ bool host_errors_note_failure(struct service *service, const struct facts *facts
 /** Can the transports of this process end before they try a host, because of -qq or -odqs? */
 bool process_may_only_route(pid_t pid);
 
-/** Does a daemon of Exim run? If /proc does not show that, assume so. */
-bool process_of_daemon_exists(void);
+/** Does a daemon of Exim run in the same unit of systemd as this process? Without systemd, that is
+ * any daemon. If /proc does not show it, assume so. */
+bool process_is_beside_daemon(pid_t pid);
 
 /** Could an earlier service have refused this process? If /proc does not show when it started,
  * assume so, unless this service has seen its routing, or has run for long. */

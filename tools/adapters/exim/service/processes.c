@@ -16,16 +16,19 @@ bool process_may_only_route(pid_t pid) {
     return host_process_matches(pid, "*", "-qq*") || host_process_matches(pid, "*", "-odqs");
 }
 
-bool process_of_daemon_exists(void) {
+bool process_is_beside_daemon(pid_t pid) {
     enum { KEPT_MS = 1000 }; /* a search reads all of /proc */
     static int64_t known_until;
+    static struct control_groups known;
     static bool exists;
 
-    if (service_clock() >= known_until) {
+    const struct control_groups groups = host_control_groups_of(pid);
+    if (service_clock() >= known_until || strcmp(groups.text, known.text) != 0) {
         known_until = service_clock() + KEPT_MS;
+        known = groups;
         /* A daemon listens, or starts queue runs at an interval, as with -q1m. */
-        exists =
-            !host_lacks_process("exim*", "-bd*") || !host_lacks_process("exim*", "-q*[0-9][smhdw]");
+        exists = !host_lacks_process_in(groups.text, "exim*", "-bd*") ||
+                 !host_lacks_process_in(groups.text, "exim*", "-q*[0-9][smhdw]");
     }
     return exists;
 }

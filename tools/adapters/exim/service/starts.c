@@ -321,7 +321,7 @@ static bool may_start_others(const struct client *client, const struct facts *fa
     if (!facts->is_runner && (is_forced || is_local_mail(facts))) {
         return false;
     }
-    return process_of_daemon_exists();
+    return process_is_beside_daemon(client->pid);
 }
 
 void starts_append_ids(struct service *service, struct client *client, const struct facts *facts) {

@@ -11,7 +11,8 @@
  *
  * A started run is a child of its delivery. If that belongs to a local job, the end of the job can
  * kill the run in the middle of a message, which then arrives twice. So only queue runs and mail
- * from the network start others. And an operator who stops the daemon wants the queue to stay.
+ * from the network start others, and only in the unit of a running daemon: systemd kills what is
+ * left in any other unit at its end, and an operator who stops the daemon wants the queue to stay.
  *
  * A start is only a hint. Each deferral yields at most one, the started process asks for its slot
  * as any runner does, and the periodic runner sends whatever is forgotten or fails to start.
