@@ -131,6 +131,11 @@ class Pauses(Case):
     def deliver_first_message(self):
         self.assertTrue(self.sender().deliver())
 
+    def open_early_connection(self):
+        sender = self.sender(1)
+        self.assertTrue(sender.connect())
+        return sender
+
     def pause(self, *option):
         status, answer = self.host.call("slotshare", "pause", *option)
         return status, " ".join(answer.split())
@@ -143,8 +148,8 @@ class Pauses(Case):
                                     (("--from", "eve@sender.example"), False), (("--to", "other.example"), False)):
             with self.subTest(option):
                 is_of_sender = option[0] == "--from"
-                early = self.sender(1)
-                self.assertTrue(early.connect() and early.send())
+                early = self.open_early_connection()
+                self.assertTrue(early.send())
                 status, answer = self.pause(*option)
                 if is_of_sender:
                     self.assertIn(self.says_of_senders, answer)

@@ -125,9 +125,17 @@ class Gate(contract.Contract):
     says_of_senders = "NOT paused: the gate knows no senders"
     pauses_open_connections = False
 
+    def open_early_connection(self):
+        """Use TLS. A plain connection goes on only until the gate has noticed the pause, which is a matter of time."""
+        self.use_tls()
+        sender = super().open_early_connection()
+        self.assertTrue(sender.start_tls(self.certificate))
+        return sender
+
 
 class Relay(Gate):
     kind, pauses_open_connections = BehindRelay, True
+    open_early_connection = contract.Pauses.open_early_connection
 
 
 if __name__ == "__main__":

@@ -185,8 +185,8 @@ static void add_note_on_missing_names(json_t *notes, enum pause_kind kind) {
     }
 }
 
-/* Without its relay, the gate holds only new connections. So does the preloaded library, which can
- * be in use on a host that shows no way of sending. */
+/* With TLS, the gate holds only new connections. So does the preloaded library, which can be in
+ * use on a host that shows no way of sending. */
 static void add_note_on_open_connections(json_t *answer) {
     size_t i;
     const json_t *host;
