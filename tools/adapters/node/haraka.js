@@ -1,1 +1,0 @@
-../haraka-plugin-slotshare/index.js

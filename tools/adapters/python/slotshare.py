@@ -1,1 +1,0 @@
-slotshare/__init__.py
