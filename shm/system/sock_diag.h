@@ -26,6 +26,12 @@ bool sock_diag_query(const struct inet_diag_req_v2 *wanted, bool all,
 bool sock_diag_query_smtp(const struct inet_diag_req_v2 *wanted, const struct ports *further,
                           bool (*take)(const struct inet_diag_msg *found, void *arg), void *arg);
 
+/** Does a process still have this socket? The state does not tell, because shutdown() leads to the
+ * same one as close(). Exim shuts its side down before it has the reply to its message. */
+static inline bool sock_diag_has_owner(const struct inet_diag_msg *found) {
+    return found->idiag_inode != 0;
+}
+
 /** Traffic statistics of a TCP connection. */
 struct sock_diag_traffic {
     uint64_t acked;             /**< bytes that the other end has received */

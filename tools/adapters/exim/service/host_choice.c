@@ -109,8 +109,9 @@ static bool lease_has_limits(struct lease *lease, uint64_t limits) {
 /* Give the transport a slot that its parent has reserved for this part, if there is one. Batches of
  * one part can have different hosts, so take the last reservation with the same limits, or else the
  * last of all. */
-static void claim_reservation(struct service *service, const struct request *request,
+static void claim_reservation(struct service *service, const struct client *client,
                               const struct process *process) {
+    const struct request *request = &client->request;
     const uint64_t part = part_of(request)->cached.key;
     const uint64_t limits = hash_limits_of_request(service, request);
     struct lease *best = NULL;
@@ -127,7 +128,7 @@ static void claim_reservation(struct service *service, const struct request *req
 
     if (best != NULL) {
         line_lease_of(best)->exim.is_unclaimed = false;
-        best->process = process;
+        lease_pass_to_process(service, best, process, client->user);
     }
 }
 
@@ -140,7 +141,7 @@ static void begin_transport(struct service *service, struct client *client,
     if (probe->transport == NO_TRANSPORT) {
         probe->transport = client->pid;
     }
-    claim_reservation(service, request, process);
+    claim_reservation(service, client, process);
 
     if (facts->is_connected) { /* it has inherited a connection, so tcp:connect will not come */
         attempt_note_host(service, client, facts);

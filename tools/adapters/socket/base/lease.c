@@ -116,6 +116,13 @@ void lease_set_slots(struct service *service, struct lease *lease, const struct 
     holdings->leases++;
 }
 
+void lease_pass_to_process(struct service *service, struct lease *lease,
+                           const struct process *process, uid_t user) {
+    lease->process = process;
+    lease->user = user;
+    service->holdings->users |= user_bit(user);
+}
+
 static void release_slots(struct service *service, struct lease *lease) {
     if (lease->segment == service->segment.generation && service->segment.handle != NULL) {
         site_release(service->segment.handle, &lease->slots);

@@ -88,6 +88,11 @@ struct lease *lease_add(struct service *service, struct lease **list, const stru
 /** Store the slots of a lease. */
 void lease_set_slots(struct service *service, struct lease *lease, const struct site_slots *slots);
 
+/** Make another process the owner of a lease. The keeper then waits for the connections of its
+ * user: Exim reserves a slot as root, and connects as an ordinary user. */
+void lease_pass_to_process(struct service *service, struct lease *lease,
+                           const struct process *process, uid_t user);
+
 /** Keep the slots until this TCP connection has ended. */
 void lease_tie(struct service *service, struct lease *lease, const struct connection_ends *ends);
 

@@ -112,6 +112,11 @@ static bool add_connection(const struct inet_diag_msg *found, void *arg) {
 
     const struct outgoing *previous = find_by_cookie(reading->previous, row->cookie);
     row->since = previous != NULL ? previous->since : fresh->at;
+    if (!sock_diag_has_owner(found)) {
+        const bool was_orphaned = previous != NULL && previous->orphaned != 0;
+        row->orphaned = was_orphaned ? previous->orphaned : fresh->at;
+    }
+
     if (found->idiag_state == TCP_SYN_SENT) {
         row->idle_ms = AWAITS_REPLY;
     } else if (found->idiag_state != TCP_ESTABLISHED) {
@@ -283,8 +288,8 @@ void open_connections_snapshot(struct candidates *out, struct outgoing_table *ta
 
     for (size_t i = 0; i < table->count && out->known; i++) {
         const struct outgoing *row = &table->row[i];
-        /* The kernel does not name the user of a closed connection. */
-        const bool may_be_of_client = row->closing != 0 || (users & user_bit(row->user)) != 0;
+        /* The kernel does not name the user of a socket that no process has. */
+        const bool may_be_of_client = row->orphaned != 0 || (users & user_bit(row->user)) != 0;
         if (may_be_of_client && (port_is_for_mail(row->port) || row->since >= since)) {
             out->row[out->count++] = (struct candidate){.cookie = row->cookie};
         }
@@ -299,7 +304,7 @@ static bool connection_still_counts(const struct outgoing *row, int64_t elapsed_
     if (elapsed_ms >= longest_ms) {
         return false;
     }
-    return row->closing == 0 || now - row->closing < STALE_MS;
+    return row->orphaned == 0 || now - row->orphaned < STALE_MS;
 }
 
 bool open_connections_remain(const struct candidates *survivors, struct outgoing_table *table,

@@ -25,9 +25,10 @@ struct outgoing {
     uint64_t sent;        /**< bytes that its program has written */
     uint64_t heard;       /**< bytes that the receiver has sent */
     int64_t closing;      /**< when it was first seen closed by this side, in ms; 0: it is open */
+    int64_t orphaned;     /**< when it was first seen without a process, in ms; 0: one has it */
     int64_t since;        /**< when it was first seen, in ms */
     uint16_t port;        /**< the receiver's port */
-    uid_t user;           /**< the user of the socket, while it is open */
+    uid_t user;           /**< the user of the socket, while a process has it */
     uint32_t idle_ms;     /**< time since the last reply; UINT32_MAX: it waits for one */
     bool may_await_reply; /**< it has sent at the time of that reply, so another may be due */
 };

@@ -1,0 +1,73 @@
+#!/usr/bin/env -S sh -c 'exec "${0%/*}/../../kit/python" "$0" "$@"'
+# SPDX-License-Identifier: MIT
+"""The slot of a delivery of Exim outlasts a restart of slotshare-socket, for as long as its connection does."""
+import multiprocessing
+import os
+import socket
+import time
+import unittest
+
+from kit.support import BUILD, CONFIG, SLOTSHARE, Case, eventually, own_network
+
+IS_ROOT, NOBODY = os.geteuid() == 0, 65534
+WORDS = "exim message=m recipients=1 domain=d.example host=one.example address=192.0.2.1 port=25 single wait=0"
+connections = []  # of the delivery's process
+
+
+def ask(path, text):
+    with socket.socket(socket.AF_UNIX) as client:
+        if client.connect_ex(path) != 0:
+            return ""
+        client.sendall(text.encode() + b"\n")
+        return client.recv(1000).decode()
+
+
+def connect(address, shuts_down):
+    connections.append(socket.create_connection(address))
+    if shuts_down:
+        connections[0].shutdown(socket.SHUT_WR)
+
+
+class RestartTest(Case):
+    def serve(self):
+        service = self.start(os.path.join(BUILD, "bin", "slotshare-socket"), "--socket", self.path("socket"),
+                             "--config", self.config(CONFIG + '[host "one.example"]\nconnections = 1\n'))
+        eventually("the service answers", lambda: ask(self.path("socket"), "hello"))
+        os.chmod(self.folder, 0o755)
+        os.chmod(self.path("socket"), 0o666)
+        return service
+
+    def is_free(self):
+        return self.call(SLOTSHARE, "run", "--host", "one.example", "true")[0] == 0
+
+    def assert_slot_outlasts_restart(self, user, shuts_down):
+        service = self.serve()
+        with socket.create_server(("127.0.0.1", 25)) as receiver:
+            with multiprocessing.get_context("fork").Pool(1) as delivery:
+                self.assertRegex(delivery.apply(ask, (self.path("socket"), f"{WORDS} event=routed")), "^ok")
+                delivery.apply(os.setuid, (user,))
+                for event in "host", "tcp:connect":
+                    self.assertRegex(delivery.apply(ask, (self.path("socket"), f"{WORDS} event={event}")), "^ok")
+                delivery.apply(connect, (receiver.getsockname(), shuts_down))
+
+                service.terminate()
+                self.assertEqual(service.wait(), 0)
+                self.serve()
+                end = time.monotonic() + 4  # longer than the keeper waits for a connection that no process has
+                while time.monotonic() < end:
+                    self.assertFalse(self.is_free())
+                    time.sleep(0.2)
+            eventually("the slot is free", self.is_free)
+
+    @unittest.skipUnless(IS_ROOT, "needs root")
+    def test_the_transport_has_another_user_than_its_parent(self):
+        self.assert_slot_outlasts_restart(NOBODY, shuts_down=False)
+
+    def test_the_transport_has_shut_down_its_side_and_awaits_the_reply(self):
+        self.assert_slot_outlasts_restart(os.geteuid(), shuts_down=True)
+
+
+if __name__ == "__main__":
+    if not own_network():  # the keeper would also wait for the connections of other tests
+        RestartTest.setUp = lambda self: self.skipTest("needs a network namespace")
+    unittest.main()
