@@ -80,7 +80,7 @@ static bool is_redirected_to_gate(const struct inet_diag_msg *found) {
  * set errno, if memory runs out. */
 static bool add_smtp_socket(const struct inet_diag_msg *found, void *arg) {
     struct connections *out = arg;
-    if (is_redirected_to_gate(found)) {
+    if (!sock_diag_has_owner(found) || is_redirected_to_gate(found)) {
         return true;
     }
 
@@ -99,12 +99,13 @@ static bool add_smtp_socket(const struct inet_diag_msg *found, void *arg) {
     return true;
 }
 
-/* Return the TCP states in which a program has its connection open. After its close(), the kernel
- * ends the connection alone, and the program may have released the slot. */
+/* Return the TCP states in which a program can have its connection open. After its close(), the
+ * socket has no owner: the kernel ends it alone, and the program may have released the slot. */
 static uint32_t open_states(const struct connections *list) {
     const uint32_t connecting = list->omits_connecting ? 0 : 1U << TCP_SYN_SENT;
 
-    return connecting | 1U << TCP_ESTABLISHED | 1U << TCP_CLOSE_WAIT;
+    return connecting | 1U << TCP_ESTABLISHED | 1U << TCP_CLOSE_WAIT | 1U << TCP_FIN_WAIT1 |
+           1U << TCP_FIN_WAIT2;
 }
 
 /* Append the SMTP connections of one address family. Return false, and set errno, on failure. */

@@ -7,6 +7,7 @@ Receivers are on ports of SMTP at loopback addresses, in a network of the test's
 import json
 import os
 import re
+import socket
 import subprocess
 import sys
 import unittest
@@ -102,6 +103,15 @@ class WithoutSlot(Case):
         with open(self.path("other.seg"), "r+b") as segment:
             segment.write(b"\0" * 64)
         self.assertIn("the slots of segment other are not known: ", self.found()["unknown"])
+
+    def test_a_connection_counts_until_its_program_has_closed_it(self):
+        """Exim shuts down its side, and then waits for the reply to its message."""
+        self.make_segment()
+        with socket.create_server(("127.0.0.2", 25)):
+            with socket.create_connection(("127.0.0.2", 25)) as client:
+                client.shutdown(socket.SHUT_WR)
+                self.assertEqual(self.found()["connections"], 1)
+            self.assertEqual(self.found()["connections"], 0)
 
     def test_all_ports_that_are_limited(self) -> None:
         self.make_segment()
