@@ -1,14 +1,18 @@
 # SPDX-License-Identifier: MIT
 """What the tests of Django and nodemailer share: a relay on loopback that wants TLS and a login, and the limits for it."""
+import contextlib
 import socket
 import subprocess
 import tempfile
+import threading
+import time
 import unittest
 from pathlib import Path
 from unittest import mock
 
 from kit.fake_receiver import Dialogue, Receiver
 from kit.paths import SOURCE
+from kit.polling import PATIENCE
 
 TOOLS = Path(subprocess.check_output([SOURCE / "tools/setup", "--folder"], text=True).strip())
 RELAY = "127.0.0.1"
@@ -54,6 +58,23 @@ class FrameworkCase(unittest.TestCase):
         logins, accept = iter(range(1, 10**9)), Dialogue.smtp_auth
         return mock.patch.object(Dialogue, "smtp_auth",
                                  lambda dialogue, text: fault(dialogue) if next(logins) in numbers else accept(dialogue, text))
+
+    @contextlib.contextmanager
+    def logins_that_end_together(self):
+        """Under 1/s: the relay answers the logins 2 to 5 at one moment, and must still get their messages within the rate."""
+        answered, accept = [], Dialogue.smtp_auth
+        barrier = threading.Barrier(4, lambda: answered.append(time.monotonic()), PATIENCE)
+        logins = iter(range(1, 10**9))
+
+        def log_in(dialogue, text):
+            if 2 <= next(logins) <= 5:
+                barrier.wait()
+            return accept(dialogue, text)
+
+        with mock.patch.object(Dialogue, "smtp_auth", log_in):
+            yield
+        windows = int(max(mail.latest for mail in self.relay.mails) - answered[0]) + 1
+        self.assertGreaterEqual(windows, 4, "four messages have arrived in fewer windows")
 
     def arrived(self):
         return sorted(address for mail in self.relay.mails for address in mail.recipients)
