@@ -5,7 +5,8 @@
  *
  * To connect, a client pins the process's handle, checks the quotas of its first message, and
  * requests a slot. The slot comes with a *prepayment*: short rate limits count the first message
- * at once, and not at MAIL FROM.
+ * at once, and not at MAIL FROM. A message that the client has not announced counts at MAIL FROM,
+ * unless it would wait there for long.
  *
  * A blocking client waits for the slot in the acquire. A non-blocking one joins the queue of the
  * handle and returns SLOTSHARE_AGAIN. The queue makes its descriptor readable when there is a
@@ -22,6 +23,8 @@
  * longer, or messages that were counted at different times would leave together. */
 enum { PREPAID_MS = 1000 };
 
+enum { SOON_MS = 3000 }; /* an exhausted rate per second has room by then */
+
 enum { YIELD_CHECK_MS = 20 }; /* how often a client that has had its turn looks for waiters */
 
 /* Arguments of acquire_slot(). */
@@ -29,13 +32,20 @@ enum { NO_MESSAGE_TO_PREPAY = 0, NO_WAIT = 0 };
 
 /* Check, without counting, the limits of the first message that the acquire will not look at.
  * These are its quotas, or all of its rate limits if the number of its recipients is unknown. If
- * one of these is full then, set the recipients to 1, so that the acquire counts the message. */
+ * one of these stays full, set the recipients to 1, so that the acquire counts the message. */
 static int check_first_message(slotshare_smtp *smtp, uint64_t *retry_ms) {
     const unsigned check = SLOTSHARE_COUNT_MESSAGE | COUNT_ONLY_CHECK;
     if (smtp->mail.recipients == 0) {
-        const int result = smtp_count(smtp, /* recipients = */ 1, check, /* retry_ms = */ NULL);
+        uint64_t room_in_ms = UINT64_MAX;
+        const int result = smtp_count(smtp, /* recipients = */ 1, check, &room_in_ms);
         if (result != SLOTSHARE_FULL) {
             return result;
+        }
+
+        /* A prepaid message arrives a greeting and a login later. Their times vary, so a relay
+         * would see such messages above a rate per second. Let this one wait at MAIL FROM. */
+        if (room_in_ms <= SOON_MS && room_in_ms < (uint64_t)smtp_step_ms_left(smtp)) {
+            return SLOTSHARE_OK;
         }
 
         /* The client must wait, and only an acquire with a message can wait for a rate limit. */
