@@ -67,20 +67,19 @@ enum reply_meaning reply_get_built_in_rule(size_t index, struct reply_rule *rule
  *
  *     m421too many connections
  *
- * Earlier versions read these lines, too. They know only the meanings 'm' and 'f', and take every
- * other letter for 'f'. So a line with another meaning has NEVER_A_CODE instead of the digits,
- * which matches no reply there. Also for those versions, the text ends with reply_legacy_rules,
- * which this version skips. */
+ * Only the meanings 'm' and 'f' have a code of their own. The other lines have NEVER_A_CODE instead
+ * of the digits, and any code in their phrase. */
 enum { LINE_MEANING, LINE_CODE, LINE_PHRASE = LINE_CODE + CODE_LENGTH }; /* offsets in a line */
 #define ANY_CODE "   "
 #define NEVER_A_CODE "!!!"
 static const char meaning_letter[] = {
     [REPLY_TOO_MANY] = 'm', [REPLY_TOO_FAST] = 'f', [REPLY_BLOCKED] = 'b', [REPLY_IGNORED] = 'i'};
 
+/* Upgrade from 0.10.0: it appends these lines to the operator's, so they are skipped. */
 #define TOO_MANY_LINE "m   "
 #define TOO_FAST_LINE "f   "
 /* clang-format off */
-const char reply_legacy_rules[] =
+static const char reply_legacy_rules[] =
     TOO_MANY_LINE "too many concurrent\n"
     TOO_MANY_LINE "too many connections\n"
     TOO_MANY_LINE "too many simultaneous\n"
@@ -109,12 +108,12 @@ static void to_lower_case(char *text) {
 }
 
 int reply_add_rule(struct conf *conf, enum reply_meaning meaning, const char *text) {
-    const bool is_old_meaning = meaning == REPLY_TOO_MANY || meaning == REPLY_TOO_FAST;
-    const char *code = is_old_meaning ? ANY_CODE : NEVER_A_CODE;
+    const bool has_code_field = meaning == REPLY_TOO_MANY || meaning == REPLY_TOO_FAST;
+    const char *code = has_code_field ? ANY_CODE : NEVER_A_CODE;
     const char *phrase = text;
 
-    /* Move a leading reply code into its own field, where earlier versions expect it. */
-    if (is_old_meaning && starts_with_error_code(text)) {
+    /* Move a leading reply code into its own field. */
+    if (has_code_field && starts_with_error_code(text)) {
         const char *after_code = text + CODE_LENGTH;
         if (*after_code == ' ' || *after_code == '\0') {
             code = text;
@@ -538,7 +537,7 @@ static enum reply_meaning match_operator_rules(const struct ruleset *rules, cons
         line = compiled_get_string(&compiled, &compiled.header->replies, &bytes_left);
     }
     if (line != NULL && ends_with_legacy_rules(line, bytes_left)) {
-        bytes_left -= LEGACY_RULES_LENGTH; /* those are only for earlier versions */
+        bytes_left -= LEGACY_RULES_LENGTH;
     }
 
     /* `line` is NULL if the rule set is damaged. Then only the built-in rules apply. */

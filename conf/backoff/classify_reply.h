@@ -36,9 +36,6 @@ struct reply_rule {
     const char *source; /**< software or receiver; NULL: a rule of slotshare.ini */
 };
 
-/** The default rules that libraries before 0.3.0 expect to find in the segment. */
-extern const char reply_legacy_rules[];
-
 /** Append a rule, which takes precedence over the existing ones. @return 0; -1: out of memory. */
 int reply_add_rule(struct conf *conf, enum reply_meaning meaning, const char *text);
 

@@ -346,14 +346,34 @@ TEST(of_the_operator) {
     assert_non_null(rule.source);
 }
 
-/* Earlier versions read the same text from the segment. They know the lines with codes or three
- * spaces, and need the built-in ones at the end. */
-TEST(for_earlier_versions) {
+/* Workers of the previous release read the same text from the segment. */
+TEST(lines_in_the_segment) {
     struct conf *conf = support_conf(
         "[defaults]\ntoo_many = 421 A b\ntoo_fast = c\nignored = 421 d\nblocked = e\n");
-    static const char own[] = "b!!!e\ni!!!421 d\nf   c\nm421a b\n";
-    assert_memory_equal(conf->replies, own, sizeof own - 1);
-    assert_string_equal(conf->replies + sizeof own - 1, reply_legacy_rules);
+    assert_string_equal(conf->replies, "b!!!e\ni!!!421 d\nf   c\nm421a b\n");
+}
+
+TEST(lines_that_the_previous_release_appends_are_skipped) {
+    struct conf *conf = support_conf("");
+    struct reply_rule rule;
+    struct ruleset rules;
+    void *base;
+
+    free(conf->replies);
+    conf->replies = strdup(
+        "m   go away\nm   too many concurrent\nm   too many connections\n"
+        "m   too many simultaneous\nm   too many sessions\nm   concurrent connections\n"
+        "m   concurrency limit\nm   maximum number of connections\nf   connection rate limit\n"
+        "f   unusual rate\nf   receiving mail at a rate\nf   [tss04]\nf   rl0000\nf   ofr_\n"
+        "f   ofr0\n");
+    assert_int_equal(ruleset_compile(conf, &base, &rules.size), SLOTSHARE_OK);
+    rules.base = base;
+
+    assert_int_equal(reply_classify(&rules, "421 go away", &rule), REPLY_TOO_MANY);
+    assert_null(rule.source);
+    assert_int_equal(reply_classify(&rules, "421 too many sessions", &rule), REPLY_TOO_MANY);
+    assert_non_null(rule.source);
+    free(base);
 }
 
 TEST(long_replies) {
