@@ -205,8 +205,7 @@ static void postpone_claim(struct rate_claim *claim, uint64_t window_ms, uint64_
 }
 
 /* It takes one window to get the share from other nodes, and one until it is free here. A claim can
- * still fail, because another node can have one, too, and because callers of an earlier version
- * ignore claims. */
+ * still fail, because another node can have one, too. */
 static bool has_failed(const struct rate_claim *claim, uint64_t window_ms, uint64_t now) {
     return now > claim->due + FAILED_AFTER_WINDOWS * window_ms + RATE_CLAIM_MS;
 }

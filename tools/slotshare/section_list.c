@@ -7,8 +7,8 @@
  * The output is one object: "sections" has an entry for each limit (see describe_limit()),
  * "first" has the names that have priority by [defaults], "source_names" has the names that
  * source_address assigns to addresses, and "is_cluster" says whether the file has a [cluster].
- * "per_sender" has a flag for each section. It stands apart, because during an upgrade the script
- * of 0.9.0 can read this, and fails at an unknown field of a section.
+ * "per_sender" has a flag for each section. Upgrade from 0.10.0: it stands apart, where the script
+ * of that release expects it.
  */
 #include <sysexits.h>
 

@@ -279,16 +279,14 @@ bool quarantine_usage_is_accounted(const struct core *core, uint64_t now) {
 
 /* ---- the end of a quarantine ---- */
 
-/* Return true if all other members send the ages of quarantines under this epoch. A member of an
- * earlier version does not. It ends all quarantines together, and cannot merge a list that ends
- * only some. */
-static bool all_support_quarantine_ages(const struct core *core) {
+/* Return true if all other members send the ages of quarantines under this epoch. */
+static bool all_send_quarantine_ages(const struct core *core) {
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
         if (!peer->committed || peer->hash == core->self) {
             continue;
         }
-        if (peer->last.epoch != core->committed.epoch || peer->last.quarantined == 0) {
+        if (peer->last.epoch != core->committed.epoch) {
             return false;
         }
     }
@@ -315,7 +313,7 @@ static bool any_usage_is_uncounted(const struct core *core, uint64_t now, uint64
 uint64_t core_quarantines_ready_to_end(const struct core *core, uint64_t now, uint64_t longest,
                                        uint64_t unstored) {
     const bool may_end_singly =
-        core_is_coordinator(core, now) && !core->lead.minority && all_support_quarantine_ages(core);
+        core_is_coordinator(core, now) && !core->lead.minority && all_send_quarantine_ages(core);
     const bool may_end_early = may_end_singly && all_holders_reported_quotas(core) &&
                                !any_usage_is_uncounted(core, now, longest);
     uint64_t ready = 0;

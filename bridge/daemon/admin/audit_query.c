@@ -597,7 +597,7 @@ static bool merge_into_identical_row(json_t *rows, const json_t *row) {
 }
 
 /* Return the entries of the audit log, and those of live changes that it lacks, the newest first.
- * The log lacks a change that is too old, or that a member of an earlier version has made.
+ * The log lacks a change that is too old.
  * @return an array to free(), which holds no references; NULL: out of memory */
 static json_t **collect_audit_entries(const struct listing *listing, size_t *count) {
     const struct audit_log *audit_log = &listing->daemon->auditor->audit_log;

@@ -103,7 +103,7 @@ static void add_draining_member_wait_reason(const struct daemon *daemon,
     const uint64_t end = node->usage.drain_end;
     const int excess = (int)(node->usage.in_use - node->usage.share);
 
-    if (!node->usage.drains) { /* older versions do not say when a drain ends */
+    if (!node->usage.drains) { /* the member has not said when the drain ends */
         add_wait_reason(
             daemon, waits, NO_END,
             "%s drains: it holds %d above its share, and its workers end these within %u s of "

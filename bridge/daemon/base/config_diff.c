@@ -20,9 +20,9 @@
 #include "bridge/daemon/base/members.h"
 
 enum {
-    FILE_WAIT_MS = 20000,    /* wait so long for a file; members of an earlier version send none */
-    SEND_INTERVAL_MS = 2000, /* minimum interval; each file is sent to all members */
-    TRIES_MAX = 3,           /* received texts to parse per difference */
+    FILE_WAIT_MS = 20000,        /* wait so long for a file */
+    SEND_INTERVAL_MS = 2000,     /* minimum interval; each file is sent to all members */
+    TRIES_MAX = 3,               /* received texts to parse per difference */
     FILE_SIZE_MAX = 1024 * 1024, /* a larger file is neither sent nor parsed */
 };
 

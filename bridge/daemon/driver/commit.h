@@ -11,8 +11,8 @@ void daemon_log_config_event(struct daemon *daemon, enum log_level level, const 
 bool daemon_store_state(struct daemon *daemon, enum state_file file, uint64_t epoch,
                         uint64_t digest, const char *text, size_t size);
 void daemon_remove_state(struct daemon *daemon, enum state_file file);
-/** Store the committed configuration again if its text has changed. An earlier version may not
- * understand the former one. No promise is necessary, because the meaning is the same. */
+/** Store the committed configuration again if its text has changed. No promise is necessary,
+ * because the meaning is the same. */
 void daemon_rewrite_committed_config(struct daemon *daemon, const struct config_version *file);
 /** Perform CORE_PROMISE: store the pending configuration, and report the result to the core. */
 void daemon_promise_config(struct daemon *daemon, uint64_t epoch, uint64_t digest);

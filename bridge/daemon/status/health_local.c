@@ -63,7 +63,7 @@ static bool member_has_the_deviating_config(const struct daemon *daemon,
     }
 
     if (member->report == NULL) {
-        return true; /* an earlier version would not report this node */
+        return true; /* without its report, nothing else would name the difference */
     }
     if (lead > 0) {
         return true;

@@ -180,6 +180,6 @@ const struct command command_changes = {
              "  64     wrong usage\n"
              "  69     no bridge answers\n"
              "  71     an error of the operating system\n"
-             "  78     refused: the bridge is of an earlier version",
+             "  78     the bridge has refused",
     .run = run_changes,
 };

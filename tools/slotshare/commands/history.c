@@ -273,6 +273,6 @@ const struct command command_history = {
              "  68     no limit of this name was used\n"
              "  69     no bridge answers\n"
              "  71     an error of the operating system\n"
-             "  78     refused: the bridge is of an earlier version",
+             "  78     the bridge has refused",
     .run = run_history,
 };

@@ -130,7 +130,7 @@ def deadline(connection: socket.socket, seconds: float) -> Iterator[None]:
 def field(message: Message, name: str, kind: type[T]) -> T:
     value = message.get(name)
     if type(value) is not kind:
-        raise Failure(REFUSED, f"a message lacks '{name}'; is the other side slotshare 0.3.0 or later?")
+        raise Failure(REFUSED, f"a message lacks '{name}'; is the other side slotshare?")
     return value
 
 
