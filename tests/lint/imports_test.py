@@ -10,7 +10,7 @@ from kit.paths import SOURCE
 
 TESTS = SOURCE / "tests"
 GROUPS = {path.name for path in TESTS.iterdir() if path.is_dir()} - {"kit"}
-DATA = {"corpus", "0.1.0"}  # inputs of the fuzzers, and files of the first release
+DATA = {"corpus", "stored"}  # inputs of the fuzzers, and files of releases
 LAUNCHER = re.compile(r"""#!/usr/bin/env -S sh -c 'exec "\$\{0%/\*\}/(\S+)" "\$0" "\$@"'\n""")
 
 
