@@ -113,11 +113,16 @@ class Node(Bridge):
         self.cluster, self.name, self.url = cluster, name, url
         self.segment = name
         self.directory, self.state = base, base + ".state"
-        self.program, self.holder = BRIDGE, HOLDER
-        self.shmstat = (os.path.join(BUILD, "bin", "shmstat"), "--name", self.segment, "--directory", self.directory)
+        self.use_build(BUILD)
         self.level = "debug"
         os.mkdir(self.directory, 0o700)
         os.mkdir(self.state, 0o700)
+
+    def use_build(self, build):
+        """From now on, start the programs of this build."""
+        self.program, self.slotshare = os.path.join(build, "bin", "slotshare-bridge"), os.path.join(build, "bin", "slotshare")
+        self.holder = os.path.join(build, "tests", "bridge_holder")
+        self.shmstat = (os.path.join(build, "bin", "shmstat"), "--name", self.segment, "--directory", self.directory)
 
     def places(self):
         """Return the lines of [node] that say where its files are."""
@@ -144,7 +149,7 @@ class Node(Bridge):
 
     def ask(self, *command):
         """Run `slotshare COMMAND... --name ... --directory ...`. @return (status, output, errors)"""
-        done = subprocess.run([SLOTSHARE, command[0], "--name", self.segment, "--directory",
+        done = subprocess.run([self.slotshare, command[0], "--name", self.segment, "--directory",
                                self.directory, *command[1:]], stdin=subprocess.DEVNULL,
                               capture_output=True, text=True, timeout=PATIENCE, check=False)
         return done.returncode, done.stdout, done.stderr

@@ -11,7 +11,7 @@ import unittest
 from pathlib import Path
 from unittest import mock
 
-from kit.bridges import PATIENCE, SLOTSHARE, Cluster, Node, free_ports, wait_for
+from kit.bridges import PATIENCE, Cluster, Node, free_ports, wait_for
 from kit.paths import COMMAND_MODULES, import_product_from
 
 import_product_from(COMMAND_MODULES)
@@ -39,8 +39,8 @@ class Member(Node):
         cluster.nodes.append(self)
 
     def command(self, *words, **options):
-        done = subprocess.run([*self.prefix, SLOTSHARE, words[0], "--config", self.config, *words[1:]], capture_output=True, text=True,
-                              timeout=3 * PATIENCE, check=False, **options)
+        done = subprocess.run([*self.prefix, self.slotshare, words[0], "--config", self.config, *words[1:]], capture_output=True,
+                              text=True, timeout=3 * PATIENCE, check=False, **options)
         return done.returncode, done.stdout + done.stderr * bool(done.returncode)
 
     def invite(self, *words):
@@ -71,7 +71,7 @@ class Member(Node):
         self.stop_service()
         path = Path(self.log_file + ".enroll")
         with path.open("w") as log:
-            self.service = subprocess.Popen([*self.prefix, SLOTSHARE, "enroll", "--config", self.config], stderr=log)
+            self.service = subprocess.Popen([*self.prefix, self.slotshare, "enroll", "--config", self.config], stderr=log)
         wait_for("the enrollment server", lambda: "listening" in path.read_text())
 
     def stop_service(self):
