@@ -25,7 +25,7 @@ enum option_syntax {
      * ASCII '"' and '-'. Quotes around the value go, and a word with '#' begins a comment. */
     OPTION_ASCII,
     OPTION_NAMES,    /**< paths and bindings: the same, but typographic quotes and dashes stay */
-    OPTION_FREE_TEXT /**< all quotes, dashes and '#' stay */
+    OPTION_FREE_TEXT /**< dashes, '#' and quotes stay, except those around it all */
 };
 
 struct option {

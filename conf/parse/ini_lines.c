@@ -1,14 +1,14 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Split a configuration into lines, and distinguish section headers, options and comments. Only the
- * lines of options go to the library inih, one at a time.
+ * Split a configuration into lines, and distinguish section headers, options and comments.
  *
  * The text can have two kinds of sections. Those of the configuration file are typed by an
- * operator, so typographic characters are replaced, and an option must fit into inih's buffer.
- * Those of the runtime changes, from SECTION_CHANGES on, are written by conf_changes_serialize(),
- * and can have longer lines. The text can also consist of several files, with markers between them
- * (drop_ins.c).
+ * operator, so typographic characters are replaced, and the library inih reads each option, which
+ * must fit into its buffer. Those of the runtime changes, from SECTION_CHANGES on, are written by
+ * conf_changes_serialize(), as "KEY = VALUE" of any length and without comments. The text can also
+ * consist of several files, with markers between them (drop_ins.c).
  */
+#include <stdio.h>
 #include <string.h>
 #include <strings.h>
 
@@ -28,18 +28,43 @@ enum {
     INIH_LINE_MAX = 198,  /* longest line that inih reads */
 };
 
-/* Report the first control character of a line. @return false: there is one */
-static bool check_plain_text(struct parse *parse, const char *text, size_t length) {
+/* @return the first control character of a line; NULL: there is none */
+static const char *find_control_character(const char *text, size_t length) {
     for (size_t i = 0; i < length; i++) {
         const unsigned char byte = (unsigned char)text[i];
         if ((byte < ' ' && byte != '\t') || byte == ASCII_DELETE) {
-            parse_error(parse,
-                        "holds the control character 0x%02x: save the file as plain text (UTF-8)",
-                        byte);
-            return false;
+            return text + i;
         }
     }
-    return true;
+    return NULL;
+}
+
+/* Return whether a comment begins within the first `length` bytes of a line. */
+static bool has_comment_within(const char *line, size_t length) {
+    char copy[LINE_READ_MAX + 1];
+    (void)snprintf(copy, sizeof copy, "%.*s", (int)length, line);
+    unicode_normalize(copy, length, /* also_visible = */ true);
+
+    /* Behind a header, a comment needs no space. */
+    const char *text = trim_blanks(copy);
+    if (*text == '[' && (strstr(text, "];") != NULL || strstr(text, "]#") != NULL)) {
+        return true;
+    }
+    return find_comment(text, ";#") != NULL;
+}
+
+/* Report the first byte of a line that is neither UTF-8 nor in a comment.
+ * @return false: there is one */
+static bool check_utf8(struct parse *parse, const char *line) {
+    const size_t valid = unicode_valid_length(line);
+    if (line[valid] == '\0' || has_comment_within(line, valid)) {
+        return true;
+    }
+
+    parse_error(parse,
+                "the file has another encoding (byte 0x%02x in column %zu): save it as UTF-8",
+                (unsigned char)line[valid], valid + 1);
+    return false;
 }
 
 /* Return whether the current section is one of the file, and not one of the runtime changes. */
@@ -59,28 +84,26 @@ static int on_ini_option(void *user, const char *section, const char *name, cons
     return 1;
 }
 
-/* Pass "NAME = VALUE" to option_parse(). A line that is too long for inih is split here.
+/* Pass "KEY = VALUE" of the runtime changes to option_parse().
  * @param separator  the '=' in `text`; NULL: there is none
  * @return false: the line has another form */
-static bool split_option(struct parse *parse, char *text, char *separator, bool fits_inih) {
-    if (fits_inih) {
-        return ini_parse_string(text, on_ini_option, parse) == 0;
-    }
+static bool split_runtime_change(struct parse *parse, char *text, char *separator) {
     if (separator == NULL) {
         return false;
     }
 
     *separator = '\0';
-    (void)on_ini_option(parse, "", trim_blanks(text), trim_blanks(separator + 1));
+    option_parse(parse, trim_blanks(text), trim_blanks(separator + 1));
     return true;
 }
 
 static void parse_option_line(struct parse *parse, char *text) {
     char *separator = strpbrk(text, "=:");
-    const bool fits_inih = strlen(text) <= INIH_LINE_MAX;
-    if (!fits_inih && is_config_file_section(parse)) {
+    const bool is_typed = is_config_file_section(parse);
+    if (is_typed && strlen(text) > INIH_LINE_MAX) {
         parse_error(parse,
-                    "longer than %d characters: shorten it, or put a comment on a line of its own",
+                    "longer than %d characters: repeat the option for the rest of a list, or put a "
+                    "comment on a line of its own",
                     INIH_LINE_MAX);
         return;
     }
@@ -90,7 +113,9 @@ static void parse_option_line(struct parse *parse, char *text) {
         return;
     }
 
-    if (!split_option(parse, text, separator, fits_inih)) {
+    const bool is_option = is_typed ? ini_parse_string(text, on_ini_option, parse) == 0
+                                    : split_runtime_change(parse, text, separator);
+    if (!is_option) {
         parse_error(
             parse, "no \"option = value\": write one on this line, whole (values do not go on over "
                    "several lines), or begin the line with ';' to make it a comment");
@@ -98,8 +123,9 @@ static void parse_option_line(struct parse *parse, char *text) {
 }
 
 /* Parse a line, without its newline.
- * @param is_complete  false: the line is too long, and `text` is only its beginning */
-static void parse_config_line(struct parse *parse, char *text, bool is_complete) {
+ * @param is_complete  false: the line is too long, and `text` is only its beginning
+ * @return false: it is blank, or a comment */
+static bool parse_config_line(struct parse *parse, char *text, bool is_complete) {
     /* Stop before a value or a quoted name, because those can have any character. */
     if (is_config_file_section(parse)) {
         const size_t length = strcspn(text, "=\"");
@@ -120,12 +146,50 @@ static void parse_config_line(struct parse *parse, char *text, bool is_complete)
                         LINE_READ_MAX);
         }
         parser_begin_section(parse, is_complete ? text : NULL);
-        return;
+        if (parse->statement != NULL) {
+            parse->statement->kind = CONF_STATEMENT_HEADER;
+        }
+        return true;
     }
 
     const bool is_blank_or_comment = *text == '\0' || *text == ';' || *text == '#';
     if (!is_blank_or_comment && !parse->errors.quiet) {
         parse_option_line(parse, text);
+    }
+    return !is_blank_or_comment;
+}
+
+/* Check the bytes of a line, parse it, and pass it on if conf_visit_statements() asks for that.
+ * @param line  has `length` bytes, and then a NUL
+ * @param is_complete  as for parse_config_line() */
+static void read_line(struct parse *parse, const char *line, size_t length, bool is_complete) {
+    struct conf_statement *statement = parse->statement;
+    if (statement != NULL) {
+        *statement = (struct conf_statement){
+            .line = parse->line, .kind = CONF_STATEMENT_UNKNOWN, .typed = line};
+    }
+
+    bool is_utf8 = false;
+    bool is_statement = true;
+    const char *control = find_control_character(line, length);
+    if (control == NULL) {
+        char copy[LINE_READ_MAX + 1];
+        memcpy(copy, line, length + 1);
+        is_utf8 = parse->source > SOURCE_TEXT || check_utf8(parse, line);
+        is_statement = parse_config_line(parse, copy, is_complete);
+    } else if (strlen(line) == length) {
+        parse_error(parse,
+                    "holds the control character 0x%02x: save the file as plain text (UTF-8)",
+                    (unsigned char)*control);
+    } else if (!parse->has_nul) { /* UTF-16 has one in each line */
+        parse_error(parse, "the file is UTF-16, or no text (byte 0x00): save it as UTF-8");
+        parse->has_nul = true;
+    }
+
+    if (statement != NULL && (is_statement || !is_utf8)) {
+        statement->is_utf8 = is_utf8;
+        section_describe(&parse->section, statement->section, sizeof statement->section);
+        parse->visit(statement, parse->visitor_data);
     }
 }
 
@@ -192,9 +256,7 @@ void read_lines(struct parse *parse, const char *text, size_t size) {
         /* conf_load_location() reads only two options, and ignores errors in all other lines. */
         parse->errors.quiet =
             parse->source == SOURCE_LOCATION && !sets_segment_location(parse, line);
-        if (check_plain_text(parse, line, copied)) {
-            parse_config_line(parse, line, is_complete);
-        }
+        read_line(parse, line, copied, is_complete);
 
         text = newline != NULL ? newline + 1 : end;
     }

@@ -86,10 +86,18 @@ static void taken(struct conf *conf, const uint8_t *data, size_t size) {
     free(base);
 }
 
+static void check_statement(const struct conf_statement *statement, void *data) {
+    uint32_t *last_line = data;
+    must(statement->line > *last_line, "a line is visited twice");
+    *last_line = statement->line;
+}
+
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     struct conf *conf = NULL;
     struct conf_errors errors = {0};
+    uint32_t last_line = 0;
 
+    (void)conf_visit_statements((const char *)data, size, check_statement, &last_line);
     if (conf_load_text("fuzz.ini", (const char *)data, size, "mta1", &conf, &errors) != 0) {
         refused(conf, &errors);
     } else {

@@ -46,27 +46,13 @@ void config_error_add(struct conf_errors *errors, const char *path, const char *
     }
 }
 
-/* Parse out->text as a file. @return 0; -1: *out is empty */
-static int parse_file(struct config_version *out, const char *path, struct conf_errors *errors) {
-    out->file_size = out->size;
-    if (conf_load_text(path, out->text, out->size, NULL, &out->conf, errors) != 0) {
-        config_version_free(out);
-        return -1;
-    }
-
-    out->digest = conf_digest(out->conf);
-    return 0;
-}
-
 int config_version_read(struct config_version *out, const char *path, struct conf_errors *errors) {
     *out = (struct config_version){0};
 
     /* Check the same bytes that are kept, because the file may change in between. */
-    if (conf_read_with_drop_ins(path, &out->text, &out->size, errors) != 0) {
+    if (conf_read_with_drop_ins(path, &out->text, &out->size, errors) != 0 ||
+        conf_load_text(path, out->text, out->size, NULL, &out->conf, errors) != 0) {
         config_version_free(out);
-        return -1;
-    }
-    if (parse_file(out, path, errors) != 0) {
         return -1;
     }
     if (conf_lost_cluster_section(out->conf)) {
@@ -74,6 +60,9 @@ int config_version_read(struct config_version *out, const char *path, struct con
         config_version_free(out);
         return -1;
     }
+
+    out->file_size = out->size;
+    out->digest = conf_digest(out->conf);
     return 0;
 }
 
@@ -106,7 +95,14 @@ int config_version_parse(struct config_version *out, const char *path, const cha
     }
 
     out->size = strlen(out->text);
-    return parse_file(out, path, NULL);
+    if (conf_load_accepted(path, out->text, out->size, &out->conf, NULL) != 0) {
+        config_version_free(out);
+        return -1;
+    }
+
+    out->file_size = out->size;
+    out->digest = conf_digest(out->conf);
+    return 0;
 }
 
 /* Parse out->text, which was checked before. The path and the settings that concern only this

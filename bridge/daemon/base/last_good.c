@@ -9,6 +9,7 @@
  *   (file_stamps.h) show whether a file was shortened in place. A refused edit is kept as
  *   last_good.partial, whose lower limits apply nevertheless.
  */
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
@@ -112,46 +113,43 @@ static bool parse_stored_text(const struct state *state, enum state_file which, 
     return usable;
 }
 
-/* Return whether the first word of a line opens a section. The bracket can follow a byte order
- * mark. */
-static bool is_section_header(const char *word) {
-    return strchr(word, '[') != NULL && *word != ';' && *word != '#';
-}
-
-static bool is_option_that_locates_state(const char *word) {
-    return strcasecmp(word, "name") == 0 || strcasecmp(word, "segment") == 0 ||
-           strcasecmp(word, "state") == 0;
-}
-
-/* Parse only the lines of [node] that say which node this is, and where its state is. Without
- * access to the file, the defaults apply. */
-static int read_node_name_and_state_dir(const char *path, struct config_version *out) {
-    enum { EXCERPT_LINES = 4 }; /* the header and three options */
-    char excerpt[EXCERPT_LINES * CONF_PATH_MAX] = "[node]\n";
-    char *text = NULL;
-    size_t size = 0;
-    bool in_node_section = false;
-
-    (void)conf_read_with_drop_ins(path, &text, &size, NULL);
-    char *copy = text != NULL ? strndup(text, size) : NULL;
-
-    /* Look at the first word of each line. The copy ends with a NUL, and strsep() may change it. */
-    for (char *rest = copy, *line; (line = strsep(&rest, "\n")) != NULL;) {
-        char word[16] = "";
-        (void)sscanf(line, " %15[^ \t=]", word);
-
-        if (is_section_header(word)) {
-            in_node_section = strcasestr(word, "[node") != NULL;
-        }
-        if (in_node_section && is_option_that_locates_state(word)) {
-            (void)snprintf(excerpt + strlen(excerpt), sizeof excerpt - strlen(excerpt), "%s\n",
-                           line);
-        }
+/* Copy a line to the stream `excerpt` if it says which node this is, or where its state is. */
+static void copy_if_it_locates_state(const struct conf_statement *statement, void *excerpt) {
+    const char *option = statement->option;
+    if (strcmp(statement->section, "[node]") != 0) {
+        return;
     }
 
-    free(copy);
+    if (strcmp(option, "name") == 0 || strcmp(option, "segment") == 0 ||
+        strcmp(option, "state") == 0) {
+        (void)fprintf(excerpt, "%s\n", statement->typed);
+    }
+}
+
+/* Parse only those lines. Without access to the file, the defaults apply. */
+static int read_node_name_and_state_dir(const char *path, struct config_version *out) {
+    char *excerpt = NULL;
+    size_t excerpt_size = 0;
+    FILE *stream = open_memstream(&excerpt, &excerpt_size);
+    if (stream == NULL) {
+        return -1;
+    }
+
+    char *text = NULL;
+    size_t size = 0;
+    (void)fputs("[node]\n", stream);
+    (void)conf_read_with_drop_ins(path, &text, &size, NULL);
+    int result = conf_visit_statements(text, size, copy_if_it_locates_state, stream);
     free(text);
-    return config_version_parse(out, path, excerpt, strlen(excerpt));
+
+    if (fclose(stream) != 0) {
+        result = -1;
+    }
+    if (result == 0) {
+        result = config_version_parse(out, path, excerpt, excerpt_size);
+    }
+    free(excerpt);
+    return result;
 }
 
 /* Open the state directory that the faulty file names. The caller frees *node_section and *state.

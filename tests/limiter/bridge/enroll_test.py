@@ -316,6 +316,32 @@ class Timers(Case):
         self.assertIn("drain = 600", Path(second.config).read_text())
 
 
+class Encodings(Case):
+    def test_init_and_join_read_what_check_reads(self):
+        first = self.host("mta1", Cluster.LIMITS)
+        path = Path(first.config)
+        pasted = path.read_text().replace("[node]\nname = mta1", "\ufeff\uff3bnode\uff3d\nna\u200bme\xa0= mta1\xa0; ours")
+        path.write_bytes(pasted.replace("\n", "\r\n").encode() + b"; caf\xe9\r\n")
+        invitation = first.invite()
+        path.write_bytes(path.read_bytes().replace(b"[cluster]\n", f"[cluster]\n{self.cluster.options}".encode()))
+        first.start_bridge()
+        first.serve()
+        self.assertEqual(first.members(), ["mta1"])
+
+        second = self.host("mta2", re.sub('"(.*?)"', "\u201c\\1\u201d", Cluster.LIMITS))
+        path = Path(second.config)
+        good = path.read_text()
+        for encoding in ("utf-16", "utf-16-be", "cp1252"):
+            path.write_bytes(good.encode(encoding))
+            for status, out in (second.command("init"), second.join(invitation, "--replace-limits")):
+                self.assertEqual(status, 78)
+                self.assertRegex(out, r"slotshare.ini:\d+: .*save it as UTF-8")
+            self.assertEqual(path.read_bytes(), good.encode(encoding))
+        path.write_bytes(good.encode())
+        self.add(second, invitation)
+        self.assertIn(b"; caf\xe9\r\n", path.read_bytes())
+
+
 class Parsers(unittest.TestCase):
     def test_mutated_input(self):
         """Each parser returns or refuses, and no file name from the network leaves its directory."""
@@ -334,7 +360,7 @@ class Parsers(unittest.TestCase):
         for seed, parser in ((protocol.make_token("ab" * 32, "a" * 32), protocol.read_token), (text, edit), ("b.ini", name_a_file),
                              ('{"files": [{"name": "", "text": "61"}]}', files_of),
                              ("[::1]:7947", lambda text: protocol.split_address(text, 1))):
-            for _ in range(2000):
+            for _ in range(300 if parser is edit else 2000):  # an edit starts processes
                 letters = list(seed)
                 for _ in range(chance.randint(1, 3)):
                     at = chance.randrange(len(letters))

@@ -64,6 +64,28 @@ class Start(unittest.TestCase):
             node.kill()
             self.assertNotIn(NOT_LOADED, shmstat(node, "--once").stdout)
 
+    def test_another_encoding(self) -> None:
+        """In the file or in a drop-in, at a reload and at a start. A comment can have any byte."""
+        with Cluster(count=1, start=False) as cluster:
+            node = cluster.nodes[0]
+            good = cluster.config_of(node).replace("state =", "state\xa0=").encode() + b"; caf\xe9\n"
+            main, drop_in = Path(node.config), Path(f"{node.config}.d/more.ini")
+            drop_in.parent.mkdir()
+            main.write_bytes(good)
+            node.start()
+            for path, data in ((drop_in, limit(3, "b.example").encode("utf-16")),
+                               (main, good.replace(b"= 12", b"=\xa099"))):
+                path.write_bytes(data)
+                code, _, errors = node.ask("reload", "--all")
+                self.assertEqual(code, BAD_CONFIG)
+                self.assertRegex(errors, rf"{path.name}:\d+: .*save it as UTF-8")
+                node.kill()
+                node.reboot()
+                node.start()
+                wait_for("the warning", lambda: warns(node, "save it as UTF-8"))
+                drop_in.unlink(missing_ok=True)
+            cluster.take_until([cluster.worker(0)], 12, 12)
+
     def test_any_section(self) -> None:
         """An earlier version has stored only the committed text, which serves, too."""
         with Cluster(count=1) as cluster:

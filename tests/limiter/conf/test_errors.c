@@ -214,8 +214,29 @@ TEST(lines) {
     SUPPORT_WRONG(rows);
     static const char with_nul[] = "[node]\nname = a\0b\n[nodd]\n";
     support_errors_in(with_nul, sizeof with_nul - 1,
-                      "2: holds the control character 0x00: save the file as plain text (UTF-8)\n"
+                      "2: the file is UTF-16, or no text (byte 0x00): save it as UTF-8\n"
                       "3: unknown section [nodd]: " SECTIONS);
+}
+
+#define NOT_UTF8(line, byte, column)                                                               \
+    line ": the file has another encoding (byte " byte " in column " column "): save it as "       \
+         "UTF-8\n"
+
+TEST(bytes_that_are_not_utf_8) {
+    static const struct support_wrong rows[] = {
+        {"[limit \"l\"]\nbindings = a\xa0z\n" MAX "1\n", NOT_UTF8("2", "0xa0", "13")},
+        {"[binding \"caf\xe9\"]\n" MAX "1\n", NOT_UTF8("1", "0xe9", "14")},
+        {"[host \x93mx.example\x94]\n" MAX "1\n", NOT_UTF8("1", "0x93", "7")},
+        {"\xa0; a comment\n", NOT_UTF8("1", "0xa0", "1")},
+        {"[node]\nstate = /a#\xe9\n", NOT_UTF8("2", "0xe9", "12")},
+        {"[node]\nstate = /\xe0\x82\xa0z\n", NOT_UTF8("2", "0xe0", "10")}, /* too long a form */
+        {"[node]\nstate = /\xed\xa0\x80\n", NOT_UTF8("2", "0xed", "10")},  /* a surrogate */
+        {"[node]\nstate = /\xf4\x90\x80\x80\n", NOT_UTF8("2", "0xf4", "10")},
+        {"[node]\nstate = /\xf8\x90\x80\x80\n", NOT_UTF8("2", "0xf8", "10")},
+        {"[defaults]\ntoo_many = busy\u00a0; why\n",
+         "2: the comment would be part of the text: type a plain space before ';'\n"},
+    };
+    SUPPORT_WRONG(rows);
 }
 
 TEST(lines_that_are_too_long) {
@@ -227,8 +248,8 @@ TEST(lines_that_are_too_long) {
         text[start + (size_t)lengths[i]] = '\0';
         support_append(text, sizeof text, "\nslots = x\n");
         support_errors(text,
-                       "2: longer than 198 characters: shorten it, or put a comment on a line "
-                       "of its own\n"
+                       "2: longer than 198 characters: repeat the option for the rest of a list, "
+                       "or put a comment on a line of its own\n"
                        "3: slots = x: write a number from 1 to 1048576\n");
     }
     char name[1021];

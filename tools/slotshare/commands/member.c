@@ -57,6 +57,7 @@ static const struct option_row option_rows[] = {
 struct config_edit {
     char *path; /* the path of the file itself, not of a symbolic link */
     char *text;
+    size_t size;
     struct conf *conf; /* parsed text */
 };
 
@@ -68,8 +69,8 @@ static int report_file_error(const char *program, const char *path, const char *
 }
 
 /* Return the text of a file, which the caller frees. Return NULL with errno if it cannot be
- * read, is empty, or contains a NUL. */
-static char *read_config_text(const char *path) {
+ * read, or is empty. */
+static char *read_config_text(const char *path, size_t *out_size) {
     FILE *file = fopen(path, "re");
     char *text = NULL;
     size_t capacity = 0;
@@ -77,12 +78,14 @@ static char *read_config_text(const char *path) {
         return NULL;
     }
 
-    /* A text has no NUL, so this reads all of it. */
+    /* A text has no NUL, so this reads all of it. If there is one, the parser refuses it. */
     const ssize_t size = getdelim(&text, &capacity, '\0', file);
-    if (size <= 0 || text[size - 1] == '\0') {
+    if (size <= 0) {
         errno = ferror(file) ? errno : EINVAL;
         free(text);
         text = NULL;
+    } else {
+        *out_size = (size_t)size;
     }
 
     (void)fclose(file);
@@ -95,8 +98,7 @@ static int config_edit_parse(struct config_edit *edit) {
     conf_free(edit->conf);
     edit->conf = NULL;
 
-    int result =
-        conf_load_text(edit->path, edit->text, strlen(edit->text), NULL, &edit->conf, &errors);
+    int result = conf_load_text(edit->path, edit->text, edit->size, NULL, &edit->conf, &errors);
     print_conf_errors(&errors);
     return result == 0 ? EX_OK : EX_CONFIG;
 }
@@ -123,7 +125,7 @@ static int require_cluster(const struct conf *conf, const char *program, const c
 static int config_edit_open(struct config_edit *edit, const char *program, const char *path) {
     *edit = (struct config_edit){.path = realpath(path, NULL)};
     if (edit->path != NULL) {
-        edit->text = read_config_text(edit->path);
+        edit->text = read_config_text(edit->path, &edit->size);
     }
 
     int status;
@@ -169,6 +171,7 @@ static int config_edit_replace_lines(struct config_edit *edit, uint32_t from, ui
 
     free(edit->text);
     edit->text = text;
+    edit->size = strlen(text);
     return config_edit_parse(edit);
 }
 

@@ -94,6 +94,12 @@ static int read_files(struct plan *plan, struct conf_errors *errors) {
         free(text);
         return EX_CONFIG;
     }
+    if (text != NULL && memchr(text, '\0', size) != NULL) { /* the copy below would end there */
+        struct conf *refused = NULL;
+        (void)conf_load_text(plan->path, text, size, NULL, &refused, errors);
+        free(text);
+        return EX_CONFIG;
+    }
     plan->operator_text = strndup(text != NULL ? text : "", size);
     free(text);
 

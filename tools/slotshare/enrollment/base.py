@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 
 REFUSED, USAGE, UNAVAILABLE, OS_ERROR, LATER, NO_PERMISSION, BAD_CONFIG = 1, 64, 69, 71, 75, 77, 78
+BIN = Path(__file__).resolve().parents[3] / "bin"
 QUIET_SECONDS = 3  # a shorter wait needs no explanation
 
 

@@ -25,10 +25,9 @@ from pathlib import Path
 import usual_file
 
 from . import config
-from .base import BAD_CONFIG, LATER, QUIET_SECONDS, UNAVAILABLE, USAGE, Failure, printable, read, show_wait, waiting_for, write
+from .base import BAD_CONFIG, BIN, LATER, QUIET_SECONDS, UNAVAILABLE, USAGE, Failure, printable, read, show_wait, waiting_for, write
 from .protocol import BRIDGE_PORT, NAME, Message, is_host, split_address
 
-BIN = Path(__file__).resolve().parents[3] / "bin"
 BRIDGE = BIN / "slotshare-bridge" if (BIN / "slotshare-bridge").exists() else BIN.parent / "sbin/slotshare-bridge"
 CONFIGS = [Path(path) for path in usual_file.CONFIGS]
 BRIDGE_UNIT, ENROLL_UNIT = "slotshare-bridge", "slotshare-enroll"
@@ -102,12 +101,15 @@ class Host:
             raise Failure(USAGE, f"--address: '{options['address']}' is not the name or the IP address of a host")
 
     def lock(self) -> None:
-        """Fail early without the right to write, and exclude other runs of init, join and leave until this process exits."""
+        """Exclude other runs of init, join and leave until this process exits. Fail early without the right to write, and for
+        a file in another encoding, whose limits would be overlooked."""
         if not self.path.parent.exists():
             self.path.parent.mkdir()
             self.path.parent.chmod(0o755)
         tempfile.NamedTemporaryFile(dir=self.path.parent, prefix=".slotshare.").close()
         fcntl.flock(os.open(self.path.parent, os.O_RDONLY), fcntl.LOCK_EX)
+        if not config.is_utf8(self.files()):
+            self.check(self.files())
 
     # ---- the configuration ----
 
