@@ -34,6 +34,7 @@ uint64_t daemon_coordinator(const struct daemon *daemon) {
 }
 
 const char *daemon_version_mismatch_hint(const struct daemon *daemon, const struct member *member) {
+    /* Upgrade from 0.10.0: its members do not understand each change that a command can make. */
     if (member->release == 0 || member->release == daemon->release) {
         return "";
     }
