@@ -24,6 +24,7 @@
 #include <sys/random.h>
 
 #include "base/macros.h"
+#include "bridge/daemon/base/last_good.h"
 #include "bridge/daemon/base/members.h"
 #include "bridge/daemon/config/lower_limits.h"
 #include "bridge/daemon/config/propose.h"
@@ -210,6 +211,19 @@ static void end_session(struct daemon *daemon) {
     }
 }
 
+/* Give up the file's proposal, as a reload would, and continue with the committed configuration. */
+static void refuse_file(struct daemon *daemon, const char *reason) {
+    const struct config_version *committed = &daemon->configs.committed;
+    struct conf_errors errors = {0};
+
+    config_error_add(&errors, daemon->config_path, "%s", reason);
+    daemon_warn_file_refused(daemon, &errors);
+    conf_errors_free(&errors);
+
+    daemon_keep_last_good_config(daemon, strndup(committed->text, committed->file_size));
+    config_version_free(&daemon->configs.pending);
+}
+
 /* Make the segment's pending configuration the same as this bridge's. A digest of 0 means that
  * there is none. */
 static int copy_pending_config_to_segment(struct daemon *daemon, char *error, size_t error_size) {
@@ -224,11 +238,16 @@ static int copy_pending_config_to_segment(struct daemon *daemon, char *error, si
         end_session(daemon);
     }
 
+    if (pending->conf != NULL &&
+        control_publish_pending_config(daemon->control, pending->conf, error, error_size) !=
+            SLOTSHARE_OK) {
+        if (daemon->configs.promised_at_start != 0) {
+            return -1; /* other members rely on it */
+        }
+        refuse_file(daemon, error);
+    }
     if (pending->conf == NULL) {
         control_withdraw_pending_config(daemon->control);
-    } else if (control_publish_pending_config(daemon->control, pending->conf, error, error_size) !=
-               SLOTSHARE_OK) {
-        return -1;
     }
 
     if (former_digest != 0) {

@@ -22,6 +22,7 @@
 #include <stdlib.h>
 #include <time.h>
 
+#include "base/macros.h"
 #include "conf/parse/deleted_users.h"
 #include "conf/ruleset/ruleset.h"
 #include "conf/ruleset/source_address.h"
@@ -32,12 +33,14 @@
 #include "shm/api/report_reply.h"
 #include "shm/limits/caps.h"
 #include "shm/segment/lock.h"
+#include "shm/table/capacity.h"
 #include "shm/table/hot.h"
 #include "shm/wait/wait.h"
 
 /* ---- publishing ------------------------------------------------------------------------------ */
 
-int reload_compile_rules(const struct segment *segment, const struct conf *conf, void **rules,
+/* As reload_compile_rules(), but without a change of the segment. */
+static int compile_rules(const struct segment *segment, const struct conf *conf, void **rules,
                          size_t *size, const struct error_text *error) {
     const struct ruleset in_force = segment_rules(segment, NULL);
 
@@ -52,10 +55,28 @@ int reload_compile_rules(const struct segment *segment, const struct conf *conf,
     const uint32_t capacity = segment->rules_bytes - THROTTLES_BYTES;
     if (*size > capacity) {
         error_set(error,
-                  "%s: %zu bytes of limits do not fit the %u that the segment has room for: end "
-                  "the workers, then start them again",
+                  "%s: %zu bytes of limits do not fit the %u that the segment has room for: "
+                  "remove some, or boot this host with this file",
                   conf->file, *size, capacity);
         return SLOTSHARE_ECONFIG;
+    }
+    return SLOTSHARE_OK;
+}
+
+int reload_compile_rules(const struct segment *segment, const struct conf *conf, void **rules,
+                         size_t *size, const struct error_text *error) {
+    const int result = compile_rules(segment, conf, rules, size, error);
+    if (result != SLOTSHARE_OK || *size <= segment_rules(segment, NULL).size) {
+        return result;
+    }
+
+    /* The buffers end in holes, and writing there is a SIGBUS if the file system is full. Allocate
+     * all of them, so that any later set of this size can be written. */
+    for (size_t i = 0; i < ARRAY_SIZE(segment->rules); i++) {
+        if (!capacity_allocate_pages(segment, segment->rules[i], segment->rules[i] + *size)) {
+            errno = capacity_errno;
+            return segment_describe_errno(segment->path, "make room for the limits", error);
+        }
     }
     return SLOTSHARE_OK;
 }
@@ -125,8 +146,7 @@ static int edit_active_config(struct change *change) {
 int reload_compile_preview(struct change *change, void **rules, size_t *size) {
     int result = edit_active_config(change);
     if (result == SLOTSHARE_OK) {
-        result = reload_compile_rules(&change->handle->segment, change->conf, rules, size,
-                                      change->error);
+        result = compile_rules(&change->handle->segment, change->conf, rules, size, change->error);
     }
     conf_free(change->conf);
     return result;

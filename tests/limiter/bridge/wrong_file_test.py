@@ -213,6 +213,25 @@ class Members(unittest.TestCase):
             self.assertEqual(wrong.kill(signal.SIGTERM), 0)
             self.assertFalse([name for name in os.listdir(wrong.directory) if "bulletin" in name])
 
+    def test_a_file_that_the_segment_has_no_room_for(self) -> None:
+        """As with a typo, the bridge starts with the committed limits. A new segment has room."""
+        with Cluster(count=1) as cluster:
+            node = cluster.nodes[0]
+            cluster.take_until([cluster.worker(0)], 12, 12)
+            node.kill(signal.SIGTERM)
+            many = "".join(limit(1, f"mx{i}.{'x' * 60}.example") for i in range(16000))
+            node.write_config(cluster.config_of(node) + many)
+            node.start()
+            wait_for("the warning", lambda: warns(node, NOT_LOADED))
+            self.assertTrue(node.says("boot this host with this file"))
+            self.assertNotIn("pending", node.status())
+
+            cluster.workers.pop().close()
+            node.kill(signal.SIGTERM)
+            node.reboot()
+            node.start()
+            wait_for("the commit", lambda: node.status()["epoch"] == 2)
+
     def test_drained(self) -> None:
         """A drained node has no session, which is no reason for a warning."""
         with Cluster() as cluster:

@@ -4,6 +4,7 @@
 
 #include <pthread.h>
 #include <signal.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 #include "shm/api/reload.h"
@@ -514,6 +515,31 @@ PLACE_TEST(many_overrides, HOST(6)) {
     assert_non_null(strstr(place->error, "4096 overrides already: clear some"));
     conf_free(conf);
     conf_errors_free(&errors);
+    free(text);
+}
+
+/* The room for that is a hole in the file until it is needed. */
+PLACE_TEST(a_small_file_grows_to_many_limits, "[host \"one\"]\nconnections = 1\n") {
+    enum { LIMITS = 30000, LINE_BYTES = 64, MIB = 1 << 20, BLOCK_BYTES = 512 };
+    char *text = malloc((size_t)LIMITS * LINE_BYTES);
+    struct slotshare_explanation why;
+    struct stat file;
+    assert_non_null(text);
+    slotshare *handle = place_open(place);
+    assert_int_equal(stat(handle->segment.path, &file), 0);
+    assert_in_range(file.st_blocks * BLOCK_BYTES, 1, 40 * MIB);
+
+    size_t used = 0;
+    for (int i = 0; i < LIMITS; i++) {
+        used += (size_t)snprintf(text + used, LINE_BYTES, "[host \"mx%d\"]\nconnections = 7\n", i);
+    }
+    place_config(place, text);
+    assert_int_equal(slotshare_reload(handle, place->config, place->error, sizeof place->error),
+                     SLOTSHARE_OK);
+
+    const struct slotshare_connection last = to_host("mx29999");
+    assert_int_equal(slotshare_explain(handle, &last, &why), SLOTSHARE_OK);
+    assert_int_equal(why.counter[0].limit, 7);
     free(text);
 }
 
