@@ -61,12 +61,17 @@ bool capacity_allocate_pages(const struct segment *segment, void *from, void *to
  * before you make room. */
 extern _Thread_local int capacity_errno __attribute__((tls_model("initial-exec")));
 
-/** Return how many further entries senders may get. Outsiders choose senders, so the last quarter
- * of the table is kept for other counters. */
+/** Return how many entries can be in use before new senders get none. Outsiders choose senders, so
+ * the last quarter of the table is kept for other counters. */
+static inline uint32_t capacity_counters_with_senders(const struct segment *segment) {
+    return segment->counter_max - segment->counter_max / 4;
+}
+
+/** Return how many further entries senders may get. */
 static inline uint32_t capacity_room_for_senders(const struct segment *segment) {
     /* relaxed: the bound need not be exact */
     const uint32_t used =
         atomic_load_explicit(&segment->header->counters_used, memory_order_relaxed);
-    const uint32_t allowed = segment->counter_max - segment->counter_max / 4;
+    const uint32_t allowed = capacity_counters_with_senders(segment);
     return used < allowed ? allowed - used : 0;
 }

@@ -14,6 +14,7 @@
 #include "shm/api/readonly_view.h"
 #include "shm/api/report_reply.h"
 #include "shm/limits/caps.h"
+#include "shm/table/capacity.h"
 
 /* Count all slot records of the chunks that processes have taken. A process keeps its chunks
  * until it exits, so their free records are of no use to others. */
@@ -63,6 +64,16 @@ static uint32_t count_throttles(const struct segment *segment) {
     return used;
 }
 
+/* Return how many counters there can be before some mail waits. New senders get none from the last
+ * part of the table. */
+static uint32_t usable_counters(const struct segment *segment, uint32_t used) {
+    const struct ruleset rules = segment_rules(segment, NULL);
+    if (!ruleset_summary(&rules).has_senders) {
+        return segment->counter_max;
+    }
+    return MAX(used, capacity_counters_with_senders(segment));
+}
+
 static int set_used_and_max(uint32_t *used, uint32_t *max, uint32_t in_use, uint32_t bound) {
     *used = in_use;
     *max = bound;
@@ -77,8 +88,10 @@ int slotshare_stat_table(slotshare *handle, enum slotshare_table table, uint32_t
 
     const struct segment *segment = &handle->segment;
     switch (table) {
-    case SLOTSHARE_TABLE_COUNTERS:
-        return set_used_and_max(used, max, readonly_counters_used(segment), segment->counter_max);
+    case SLOTSHARE_TABLE_COUNTERS: {
+        const uint32_t counters = readonly_counters_used(segment);
+        return set_used_and_max(used, max, counters, usable_counters(segment, counters));
+    }
     case SLOTSHARE_TABLE_SLOTS:
         return set_used_and_max(used, max, count_allocated_slot_records(segment),
                                 segment->chunk_max * SLOTS_PER_CHUNK);

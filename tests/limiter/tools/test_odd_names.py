@@ -123,6 +123,13 @@ class OddNames(unittest.TestCase):
             self.lower(segment, f"mx{i}.test")
         self.assertIn("the table of throttles is nearly full", self.run_program("slotshare", "status")[1])
 
+    def test_the_table_of_counters_is_told_before_it_refuses_a_sender(self):
+        segment = self.open('[node]\ncounters = 64\ncounters_max = 64\n[limit "each"]\ncount_per = sender\nmessage_rate = 1/s\n'
+                            '[limit "hosts"]\ncount_per = host\nconnections = 1\n')
+        slots = [segment.acquire(host=f"mx{i}.test") for i in range(44)]
+        self.assertTrue(all(slots))
+        self.assertRegex(self.run_program("slotshare", "status")[1], r"the table of counters is nearly full; \d+ of 48 in use")
+
     def test_a_table_is_told_before_it_refuses(self):
         """A connection with two limits needs two places, and the bridge's places are of no use to workers."""
         segment = self.open(f"[node]\nowners = 8\nslots = 256\n{FILES[0]}{FILES[1]}")
