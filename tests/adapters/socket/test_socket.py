@@ -481,6 +481,11 @@ class SocketTest(Case):
         # A long line has one answer, and its rest is no request.
         report = "report host=a.example reply=450 ".ljust(4096, "x")
         self.assertEqual([client.ask(report + rest) for rest in ("", "hello", "x" * 9000)], ["ok"] * 3)
+        # Without its last words, a request would miss their limits.
+        look = f" host={HOST}".rjust(4095 - len("look"))
+        self.assertEqual(client.ask(f"look{look}"), "yes")
+        for request in f"look {look}", f"take sender={'x' * 4100} host={HOST}":
+            self.assertEqual(client.ask(request), "error the request is longer than 4095 bytes")
         self.assertRegex(client.ask("hello"), "^ok protocol")
         self.connect().send("x" * 100000)
         for _ in range(50):

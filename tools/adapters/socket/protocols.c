@@ -18,13 +18,27 @@
 
 /* ---- lines ---- */
 
+static bool is_request_of_exim(const struct client *client) {
+    return strncmp(client->line, "exim ", strlen("exim ")) == 0;
+}
+
 void answer_line(struct service *service, struct client *client) {
     client->line_number = ++service->lines;
-    if (strncmp(client->line, "exim ", strlen("exim ")) == 0) {
+    if (is_request_of_exim(client)) {
         exim_answer(service, client, client->line + strlen("exim "));
     } else {
         dispatch_line_request(service, client);
     }
+}
+
+/* Answer a line whose end is lost. Only a receiver's reply may be cut, because any other word can
+ * name a limit. Exim's requests are ours, and have answers of their own. */
+static void answer_overlong_line(struct service *service, struct client *client) {
+    if (is_request_of_exim(client) || strstr(client->line, " reply=") != NULL) {
+        answer_line(service, client);
+        return;
+    }
+    client_append(client, "error the request is longer than %d bytes\n", LINE_BYTES - 1);
 }
 
 /* Answer the next line. @return false: there is no complete one. */
@@ -39,8 +53,8 @@ static bool answer_next_line_request(struct service *service, struct client *cli
         return false;
     }
 
-    /* The last line may lack its newline. Of a line that is too long, answer the beginning, and
-     * ignore the rest: it can be a receiver's text, and is no request. */
+    /* The last line may lack its newline. Ignore the rest of a line that is too long: it can be a
+     * receiver's text, and is no request. */
     const size_t length = newline != NULL ? (size_t)(newline - client->in) : client->in_length;
     memcpy(client->line, client->in, length);
     client->line[length] = '\0';
@@ -49,10 +63,17 @@ static bool answer_next_line_request(struct service *service, struct client *cli
     client->in_length -= used;
     memmove(client->in, client->in + used, client->in_length);
 
-    if (!client->skips_rest_of_line) {
+    const bool is_rest = client->skips_rest_of_line;
+    client->skips_rest_of_line = newline == NULL;
+    if (is_rest) {
+        return true;
+    }
+
+    if (length == sizeof client->in) {
+        answer_overlong_line(service, client);
+    } else {
         answer_line(service, client);
     }
-    client->skips_rest_of_line = newline == NULL;
     return true;
 }
 
