@@ -29,7 +29,7 @@ class Check(Case):
         found, out, errors = self.call(SHMSTAT, "check", *options)
         self.assertEqual((found, errors, out.count("\n")), (status, "", 1), out)
         self.assertRegex(out, r"^SLOTSHARE (OK|WARNING|CRITICAL|UNKNOWN) - [^|]+( \|( '[^'=|]+'="
-                              r"\d+;\d+;\d+;0;\d+)+)?\n$")
+                              r"\d+;\d*;\d*;0;\d+)+)?\n$")
         return out
 
     def test_fuller_and_fuller(self):
@@ -38,12 +38,13 @@ class Check(Case):
         self.assertIn("no limit is in use", self.check(OK, "-w", "80"))
         one = self.hold()
         self.assertIn(f"{COUNTER}: 1 of 2 (50%)", self.check(OK, "-c", "95"))
-        self.check(WARNING, "-w", "50")
+        self.assertIn(f"'{COUNTER}'=1;0;1;0;2 ", self.check(WARNING, "-w", "50"))
         self.check(CRITICAL, "--warning", "20", "--critical", "50", "--counter", COUNTER)
         two = self.hold()
         self.assertIn(f"CRITICAL - {COUNTER}: 2 of 2 (100%)", self.check(CRITICAL, "-w", "80"))
         self.check(CRITICAL, "--waiting", "300", "-c", "95")
         self.assertIn(f"OK - {COUNTER}: 2 of 2 (100%)", self.check(OK, "--waiting", "300"))
+        self.assertIn(f"'{COUNTER}'=2;;;0;2 'slots'=2;3276;", self.check(OK, "--full", "600"))
         self.assertIn(f"'{COUNTER}'=2;1;1;0;2 'slots'=2;3276;", self.check(CRITICAL))
         for holder in (one, two):
             self.let_go(holder)
