@@ -36,6 +36,19 @@ static bool key_permissions_are_safe(const struct stat *info) {
     return info->st_uid == 0 && (info->st_mode & (S_IWGRP | S_IXGRP)) == 0;
 }
 
+/* Keep this process's memory out of core dumps, which travel with reports of bugs. Mbed TLS and nng
+ * copy the key to the heap and to stacks, so no smaller part will do. A dump keeps the registers of
+ * each thread, and the ELF headers by which a debugger finds the symbols (core(5)). */
+static void keep_memory_out_of_core_dumps(void) {
+    static const char only_elf_headers[] = "0x10";
+
+    FILE *filter = fopen("/proc/self/coredump_filter", "we");
+    if (filter != NULL) {
+        (void)fputs(only_elf_headers, filter);
+        (void)fclose(filter);
+    }
+}
+
 /* Check an open file, and read all of it. @return as read_file() */
 static char *read_checked_file(int fd, const struct stat *info, bool is_key) {
     if (!S_ISREG(info->st_mode)) {
@@ -49,6 +62,10 @@ static char *read_checked_file(int fd, const struct stat *info, bool is_key) {
     if (is_key && !key_permissions_are_safe(info)) {
         errno = EPERM;
         return NULL;
+    }
+
+    if (is_key) {
+        keep_memory_out_of_core_dumps();
     }
 
     char *text = calloc(1, (size_t)info->st_size + 1);

@@ -500,5 +500,12 @@ class Renewal(Case):
                     f"event=member_connected member={b.name}", a.log())) >= (2 if a is node else 1))
 
 
+class CoreDumps(unittest.TestCase):
+    def test_they_get_no_memory_of_a_bridge_with_a_key(self):
+        with Cluster(count=1, scheme="tls+tcp") as cluster:
+            with open(f"/proc/{cluster.nodes[0].process.pid}/coredump_filter", encoding="ascii") as file:
+                self.assertEqual(int(file.read(), 16), 0x10)
+
+
 if __name__ == "__main__":
     unittest.main(verbosity=2)
