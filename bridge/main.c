@@ -20,6 +20,7 @@
 #include "bridge/daemon/watchdog.h"
 #include "bridge/log/ring.h"
 #include "shm/util/cmdline.h"
+#include "shm/util/sd_notify.h"
 #include "shm/util/stdio_guard.h"
 #include "shm/util/text.h"
 
@@ -209,7 +210,7 @@ static int run_bridge(struct program *program) {
     openlog("slotshare-bridge", LOG_PID, LOG_DAEMON);
     const int open_result = daemon_open(&daemon, &program->options, &program->log, &errors);
     for (size_t i = 0; i < errors.count; i++) {
-        (void)fprintf(stderr, "%s\n", errors.line[i]);
+        (void)fprintf(stderr, "%s%s\n", journal_prefix(STDERR_FILENO, LOG_ERR), errors.line[i]);
     }
     conf_errors_free(&errors);
     if (open_result != 0) {

@@ -23,6 +23,7 @@
 #include "base/macros.h"
 #include "bridge/log/ring.h"
 #include "shm/system/clock.h"
+#include "shm/util/sd_notify.h"
 
 /* The one debug event that the ring keeps, in its half for frequent events. */
 static const char grant_event[] = "share_set";
@@ -45,7 +46,7 @@ struct line {
     int64_t time_ms;    /* the time of the event, in ms since 1970 */
     size_t head_length; /* of the time, the level and the event */
     size_t length;
-    char text[WRITER_LINE_MAX];
+    char text[WRITER_LINE_MAX - JOURNAL_PREFIX_MAX];
 };
 
 /* ---- settings ---- */
@@ -235,10 +236,12 @@ static void write_line(struct line *line) {
     append_key_value(line, "lost", lost > 0 ? log_format_uint(lost).text : NULL);
     line->text[line->length] = '\n';
 
+    const char *prefix = log->to_syslog ? "" : journal_prefix(log->fd, priority[line->level]);
+    const size_t length = line->length - start + (log->to_syslog ? 0 : 1);
     struct writer_line out = {.fd = log->to_syslog ? WRITER_TO_SYSLOG : log->fd,
                               .priority = LOG_DAEMON | priority[line->level],
-                              .length = line->length - start + (log->to_syslog ? 0 : 1)};
-    memcpy(out.text, line->text + start, out.length);
+                              .length = strlen(prefix) + length};
+    memcpy(stpcpy(out.text, prefix), line->text + start, length);
 
     const bool is_queued = log_writer_put(log->writer, &out);
     if (log->limits != NULL) {

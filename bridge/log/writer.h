@@ -8,7 +8,9 @@
 #include <stdbool.h>
 #include <stddef.h>
 
-enum { WRITER_LINE_MAX = 2048 };
+#include "shm/util/sd_notify.h"
+
+enum { WRITER_LINE_MAX = JOURNAL_PREFIX_MAX + 2048 };
 enum { WRITER_TO_SYSLOG = -1 }; /**< in place of a descriptor */
 
 struct writer_line {

@@ -7,10 +7,14 @@
 #include "shm/util/sd_notify.h"
 
 #include <stddef.h>
+#include <stdint.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/socket.h>
+#include <sys/stat.h>
 #include <sys/un.h>
+#include <syslog.h>
 #include <unistd.h>
 
 #include "shm/system/fd_passing.h"
@@ -56,4 +60,19 @@ void notify_systemd(const char *state) {
 
 void notify_systemd_blocking(const char *state, int fd) {
     send_to_service_manager(state, fd, /* flags = */ 0);
+}
+
+const char *journal_prefix(int fd, int priority) {
+    static const char *const prefixes[] = {"<0>", "<1>", "<2>", "<3>", "<4>", "<5>", "<6>", "<7>"};
+    const char *stream = getenv("JOURNAL_STREAM");
+    struct stat file;
+    char own[64];
+
+    if (stream == NULL || fstat(fd, &file) != 0) {
+        return "";
+    }
+
+    /* The variable is inherited, also by a process whose output goes elsewhere. */
+    (void)snprintf(own, sizeof own, "%ju:%ju", (uintmax_t)file.st_dev, (uintmax_t)file.st_ino);
+    return strcmp(stream, own) == 0 ? prefixes[LOG_PRI(priority)] : "";
 }

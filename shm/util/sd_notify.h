@@ -12,3 +12,9 @@ void notify_systemd(const char *state);
 /** As notify_systemd(), but block until the service manager can receive the message.
  * @param fd a descriptor to send with it; -1: none */
 void notify_systemd_blocking(const char *state, int fd);
+
+/** Return the prefix that gives a line its priority in the journal, such as "<4>" (sd-daemon(3)).
+ * It is "" unless `fd` is the journal's stream.
+ * @param priority  of syslog(3) */
+const char *journal_prefix(int fd, int priority);
+enum { JOURNAL_PREFIX_MAX = 3 };

@@ -43,6 +43,26 @@ class Notify(unittest.TestCase):
     def message(self):
         return self.manager.recv(2000)
 
+    def test_only_lines_for_the_journal_have_priorities(self):
+        def first_line(*options, is_journal=True):
+            ours, theirs = socket.socketpair()
+            with ours, theirs:
+                stream = os.fstat((theirs if is_journal else ours).fileno())
+                environment = {**os.environ, "JOURNAL_STREAM": f"{stream.st_dev}:{stream.st_ino}"}
+                with subprocess.Popen([BRIDGE, "--config", self.config, *options], stderr=theirs, env=environment) as bridge:
+                    ours.settimeout(PATIENCE)
+                    try:
+                        return ours.makefile().readline()
+                    finally:
+                        bridge.kill()
+
+        priorities = {"error": 3, "warning": 4, "notice": 5, "info": 6}
+        priority, level = re.match(r"<(\d)>\S+ level=(\w+) ", first_line("--found")).groups()
+        self.assertEqual(int(priority), priorities[level])
+        self.assertRegex(first_line(is_journal=False), r"^\d\S+ level=")
+        os.unlink(self.config)
+        self.assertRegex(first_line(), "^<3>")
+
     def test_alive(self):
         bridge = self.start(WATCHDOG_USEC="400000")
         for _ in range(3):

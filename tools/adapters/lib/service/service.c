@@ -10,8 +10,11 @@
 #include <stdio.h>
 #include <string.h>
 #include <sys/resource.h>
+#include <syslog.h>
+#include <unistd.h>
 
 #include "shm/system/clock.h"
+#include "shm/util/sd_notify.h"
 #include "shm/util/text.h"
 
 /* The last warning, for the service's report. */
@@ -27,7 +30,8 @@ static void log_line(bool is_warning, const char *format, va_list arguments) {
 
     /* NOLINTNEXTLINE(clang-analyzer-valist.Uninitialized): the caller has started it */
     (void)vsnprintf(line, sizeof line, format, arguments);
-    fprintf(stderr, "%s: %s\n", service_program, text_make_printable(line));
+    const char *prefix = is_warning ? journal_prefix(STDERR_FILENO, LOG_WARNING) : "";
+    fprintf(stderr, "%s%s: %s\n", prefix, service_program, text_make_printable(line));
 
     if (is_warning) {
         (void)pthread_mutex_lock(&warning.lock);
