@@ -67,7 +67,10 @@ void answer_send_request(struct service *service, struct client *client) {
 
     close_receipt(lease);
     const int result = count_message_of_lease(service, client, lease, &retry_ms);
-    if (result == SLOTSHARE_OK && request->stage == SLOTSHARE_COUNT_ACCEPTED) {
+
+    /* An adapter with hooks keeps its own receipts. */
+    const bool has_receipt = request->hooks == NULL && request->stage != SLOTSHARE_COUNT_ATTEMPT;
+    if (result == SLOTSHARE_OK && has_receipt) {
         receipt_open(&line_lease_of(lease)->receipt, service->segment.handle);
     }
     if (count_may_succeed_in_time(client, result, retry_ms) &&
