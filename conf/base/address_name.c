@@ -1,0 +1,104 @@
+/* SPDX-License-Identifier: MIT */
+/* Turn an envelope sender into its name: see address_name.h. */
+#include "conf/base/address_name.h"
+
+#include <strings.h>
+
+#include "base/macros.h"
+
+enum { USER_MAX = 64, DOMAIN_MAX = 255, ADDRESS_BYTES = 1024 };
+
+/* Remove the quotes and backslashes of a quoted user, as in "bob"@a.example. Postfix stores an
+ * address without them, and other mail servers as the client has written it.
+ * @return `buffer`, or `address` if that is not quoted */
+static const char *unquote(const char *address, char buffer[ADDRESS_BYTES]) {
+    size_t length = 0;
+    if (strchr(address, '"') == NULL) {
+        return address;
+    }
+
+    for (const char *next = address; *next != '\0' && length < ADDRESS_BYTES - 1; next++) {
+        if (*next == '"') {
+            continue;
+        }
+        if (*next == '\\' && next[1] != '\0') {
+            next++;
+        }
+        buffer[length++] = *next;
+    }
+    buffer[length] = '\0';
+    return buffer;
+}
+
+/* A forwarder that uses the Sender Rewriting Scheme (SRS) wraps the original sender in an address
+ * of its own. That has one of these forms, in which the first separator can also be '+' or '-':
+ *
+ *     SRS0=HASH=TIME=DOMAIN=USER@FORWARDER
+ *     SRS1=HASH=HOST==HASH=TIME=DOMAIN=USER@FORWARDER
+ *
+ * @return the address from DOMAIN on; NULL: it is no SRS address */
+static const char *find_original_in_srs(const char *address) {
+    enum { TAG_BYTES = sizeof "SRS0" - 1 };
+    const bool is_srs0 = strncasecmp(address, "SRS0", TAG_BYTES) == 0;
+    if (!is_srs0 && strncasecmp(address, "SRS1", TAG_BYTES) != 0) {
+        return NULL;
+    }
+    if (strspn(address + TAG_BYTES, "=+-") == 0) {
+        return NULL;
+    }
+
+    /* Skip the fields before the domain. None is empty, so "==" is one separator. */
+    enum { SRS0_FIELDS = 2, SRS1_FIELDS = 4 };
+    const int fields = is_srs0 ? SRS0_FIELDS : SRS1_FIELDS;
+    const char *separator = address + TAG_BYTES;
+    for (int field = 0; field < fields && separator != NULL; field++) {
+        if (separator[1] == '\0') {
+            return NULL;
+        }
+        separator = strchr(separator + 2, '=');
+    }
+
+    if (separator == NULL || strchr(separator + 1, '=') == NULL) {
+        return NULL;
+    }
+    return separator + 1;
+}
+
+void address_name_as_sender(const char *address, enum srs_trust trust, bool is_forwarded,
+                            char out[SLOTSHARE_SENDER_MAX + 1]) {
+    char unquoted[ADDRESS_BYTES] = "";
+    if (address[0] == '\0') {
+        sender_normalize("", out);
+        return;
+    }
+
+    address = unquote(address, unquoted);
+    const char *original = trust != SRS_UNREAD ? find_original_in_srs(address) : NULL;
+    const char *at = strrchr(address, '@');
+    const char *user = address;
+    const char *domain = at != NULL ? at + 1 : "";
+    const char *suffix = is_forwarded ? ".forwarded" : "";
+    size_t domain_length = strlen(domain);
+
+    if (original != NULL) {
+        domain = original;
+        domain_length = strcspn(original, "=");
+        user = original + domain_length + 1;
+
+        const bool is_own_srs = trust == SRS_OWN && address[strlen("SRS")] == '0';
+        if (!is_own_srs && trust != SRS_ANY) {
+            suffix = ".srs";
+        }
+    }
+
+    if (domain_length > 0 && domain[domain_length - 1] == '.') {
+        domain_length--; /* it would stay before a suffix */
+    }
+
+    char name[ADDRESS_BYTES];
+    const size_t user_length = strcspn(user, "+=@");
+    (void)snprintf(name, sizeof name, ENVELOPE_PREFIX "%.*s%s%.*s%s",
+                   (int)MIN(user_length, (size_t)USER_MAX), user, at != NULL ? "@" : "",
+                   (int)MIN(domain_length, (size_t)DOMAIN_MAX), domain, suffix);
+    sender_normalize(name, out);
+}
