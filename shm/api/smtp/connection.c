@@ -44,7 +44,8 @@ static int check_first_message(slotshare_smtp *smtp, uint64_t *retry_ms) {
 
         /* A prepaid message arrives a greeting and a login later. Their times vary, so a relay
          * would see such messages above a rate per second. Let this one wait at MAIL FROM. */
-        if (room_in_ms <= SOON_MS && room_in_ms < (uint64_t)smtp_step_ms_left(smtp)) {
+        const bool has_room_soon = room_in_ms <= SOON_MS && smtp->hold.paused_ms == 0;
+        if (has_room_soon && room_in_ms < (uint64_t)smtp_step_ms_left(smtp)) {
             return SLOTSHARE_OK;
         }
 
@@ -164,6 +165,7 @@ static int try_connect(slotshare_smtp *smtp, uint64_t *retry_ms) {
         return SLOTSHARE_OK; /* this host has no limits */
     }
 
+    smtp_step_look_for_pause(smtp);
     result = check_first_message(smtp, retry_ms);
     if (result != SLOTSHARE_OK) {
         return result;

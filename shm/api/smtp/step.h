@@ -26,3 +26,7 @@ void smtp_step_cancel(slotshare_smtp *smtp);
 
 /** Refuse a call that the program should not have made. @return SLOTSHARE_EINVAL */
 int smtp_step_misused(slotshare_smtp *smtp, const char *reason);
+
+/** Note in smtp->hold for how long pauses hold the mail. If they outlast the step's wait, end that
+ * wait, because a program without a queue would only fail later. */
+void smtp_step_look_for_pause(slotshare_smtp *smtp);

@@ -169,8 +169,11 @@ class Pauses(Case):
                     eventually("its mail leaves", self.sender().deliver)
 
     def resume_beside_waiting_mail(self, option):
+        """A program waits only for a pause that ends within its wait."""
         before = len(self.receiver.mails)
-        delivery = self.threads.submit(self.sender().deliver)
+        self.assertFalse(self.threads.submit(self.sender().deliver).result(WAIT_S / 2))
+        self.pause(*option, "--for", f"{WAIT_S}s")
+        delivery = self.threads.submit(self.sender(2 * WAIT_S).deliver)
         self.assertRaises(TimeoutError, delivery.result, 1)
         self.host.shell(shlex.join(("slotshare", "resume", *option)))
         self.assertEqual((delivery.result(), len(self.receiver.mails)), (True, before + 1))

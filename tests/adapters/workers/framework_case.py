@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: MIT
 """What the tests of Django and nodemailer share: a relay on loopback that wants TLS and a login, and the limits for it."""
 import contextlib
+import os
 import socket
 import subprocess
 import tempfile
@@ -11,7 +12,7 @@ from pathlib import Path
 from unittest import mock
 
 from kit.fake_receiver import Dialogue, Receiver
-from kit.paths import SOURCE
+from kit.paths import BIN, SOURCE
 from kit.polling import PATIENCE
 
 TOOLS = Path(subprocess.check_output([SOURCE / "tools/setup", "--folder"], text=True).strip())
@@ -33,6 +34,9 @@ class FrameworkCase(unittest.TestCase):
 
     def set_limits(self, lines):
         self.config.write_text(f'[node]\ndirectory = {self.folder}\nstate = {self.folder}\ncounters = 64\n[host "{RELAY}"]\n{lines}\n')
+
+    def operator_types(self, *words):
+        subprocess.run([BIN / "slotshare", *words], env=os.environ | {"SLOTSHARE_DIR": str(self.folder)}, check=True, capture_output=True)
 
     def new_certificate(self):
         subprocess.run(["openssl", "req", "-x509", "-newkey", "ed25519", "-nodes", "-subj", "/CN=relay", "-keyout", self.certificate,

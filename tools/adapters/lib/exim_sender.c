@@ -15,16 +15,16 @@ static bool is_escape(const char *text) {
            strspn(text + 1, "01234567") >= ESCAPE_LENGTH - 1;
 }
 
-void exim_sender_name(const char *account, const char *address,
-                      char out[SLOTSHARE_SENDER_MAX + 1]) {
+void exim_sender_name(const char *author, char out[SLOTSHARE_SENDER_MAX + 1]) {
     char plain[LOGIN_BYTES];
     size_t length = 0;
-    if (account[0] == '\0') {
+    if (sender_is_address(author)) {
+        const char *address = author + strlen(ENVELOPE_PREFIX);
         address_name_as_sender(address, SRS_UNREAD, /* is_forwarded = */ false, out);
         return;
     }
 
-    for (const char *next = account; *next != '\0' && length < sizeof plain - 1; length++) {
+    for (const char *next = author; *next != '\0' && length < sizeof plain - 1; length++) {
         if (is_escape(next)) {
             const char digits[] = {next[1], next[2], next[3], '\0'};
             plain[length] = (char)strtol(digits, NULL, OCTAL);
