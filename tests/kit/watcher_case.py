@@ -74,6 +74,12 @@ class WatcherCase(Case):
         client.send(request.encode())
         return client.recv(9000).decode()
 
+    @staticmethod
+    def verdict(client):
+        """Return the next answer, without the note that limits depend on senders."""
+        answer = client.recv(9000).decode()
+        return client.recv(9000).decode() if answer.startswith("s") else answer
+
     def await_listings(self, count):
         """After three, the watcher has read the present queue, and has had time to retry its mail."""
         wanted = os.path.getsize(self.path("listed")) + count

@@ -136,7 +136,8 @@ def hacked_account_under_a_quota(t):
         server.host.run("slotshare", "postfix" if is_postfix(t) else "exim", "delete", "--sender", "mallory")
         server.host.run("slotshare", "override", "clear", "--sender", "mallory")
     t.finish()
-    others = [line for line in t.log().splitlines() if "status=deferred" in line and " sender=mallory>" not in line]
+    of_flood = {f"{sent.queue_id}:" for sent in flood}
+    others = [line for line in t.log().splitlines() if "status=deferred" in line and of_flood.isdisjoint(line.split())]
     for line in others:  # a burst of any sender can be deferred at the limit of connections, also without a flood
         t.require("free: host:mx1.one.example: " in line or "other mail is ahead" in line, f"the flood has deferred {line}")
     require_only_the_quota(t)

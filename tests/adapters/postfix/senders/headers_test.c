@@ -1,17 +1,21 @@
 /* SPDX-License-Identifier: MIT */
 /* Which Received headers are believed, and when a login counts as lost. */
+#include <fcntl.h>
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
 #include <stdint.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 #include <sys/mman.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 #include <cmocka.h>
 
 #include "tools/adapters/postfix/lib/checks_text.h"
+#include "tools/adapters/postfix/lib/login_notes.h"
 #include "tools/adapters/postfix/lib/sender.h"
 
 /* Each line is a record, and begins with its type. The file has the queue ID NEW. A rule has
@@ -30,7 +34,7 @@
 #define FILTERED(id) CLIENT("127.0.0.1", "10025", id) SMTPD("127.0.0.1", "NEW")
 #define FORGED LOGIN("victim", "GUESS")
 
-static void expect(const char *name, enum loss loss, const char *records) {
+static struct postfix_sender expect(const char *name, enum loss loss, const char *records) {
     const int file = memfd_create("queue file", 0);
     for (const char *at = records; *at != '\0'; at = strchr(at, '\n') + 1) {
         const int length = (int)strcspn(at + 1, "\n");
@@ -42,6 +46,7 @@ static void expect(const char *name, enum loss loss, const char *records) {
     (void)close(file);
     assert_string_equal(sender.name, name);
     assert_int_equal(sender.loss, loss);
+    return sender;
 }
 
 static void the_header_below_an_own_hop_is_believed(void **state) {
@@ -134,6 +139,53 @@ static void a_notice_has_lost_nothing(void **state) {
     expect("", LOSS_NONE, "S\n" FILTERED("NEW"));
 }
 
+#define UNNAMED(id)                                                                                \
+    "NReceived: from pc (unknown [192.0.2.8])\nN\tby mta (Postfix) with ESMTPSA id " id "\n"
+#define NOTES WATCHER_DIRECTORY "/" LOGIN_NOTES_NAME
+
+static void a_note_names_the_login_of_just_its_message(void **state) {
+    char queue[] = "/tmp/slotshare-notes-XXXXXX";
+    (void)state;
+    assert_true(mkdtemp(queue) != NULL && chdir(queue) == 0 && mkdir(WATCHER_DIRECTORY, 0700) == 0);
+    assert_int_equal(close(creat(NOTES, 0600)), 0);
+
+    const struct postfix_sender before =
+        expect("bob", LOSS_NONE, FROM "Asasl_username=Bob\nM\n" UNNAMED("NEW"));
+    login_notes_put(before.mark, before.name);
+    expect("bob", LOSS_NONE, FROM FILTERED("NEW") UNNAMED("NEW"));
+    expect(ENVELOPE, LOSS_UNNAMED, FROM FILTERED("NEW") UNNAMED("OTHER"));
+    expect(ENVELOPE, LOSS_NONE, FROM FILTERED("OLD") SMTPD("192.0.2.8", "OLD") UNNAMED("NEW"));
+
+    assert_true(unlink(NOTES) == 0 && rmdir(WATCHER_DIRECTORY) == 0 && chdir("/") == 0 &&
+                rmdir(queue) == 0);
+}
+
+#define DIRECT(address) "O" address "\nR" address "\n"
+#define ALIAS(address) "O" address "\nRowner@far.example\n"
+#define TO(recipients, client)                                                                     \
+    FROM "Alog_client_address=" client "\n" recipients "M\n" SMTPD(client, "NEW")
+
+static void outside_mail_to_an_alias_counts_apart(void **state) {
+    (void)state;
+    expect(ENVELOPE ".forwarded", LOSS_NONE, TO(ALIAS("a@b.example"), "192.0.2.8"));
+    expect(ENVELOPE ".forwarded", LOSS_NONE,
+           TO(DIRECT("box@b.example") ALIAS("a@b.example"), "192.0.2.8"));
+    expect(ENVELOPE ".forwarded", LOSS_NONE,
+           TO(ALIAS("a@b.example") ALIAS("a@c.example"), "192.0.2.8"));
+    assert_string_equal(
+        expect(ENVELOPE ".forwarded", LOSS_NONE, TO(ALIAS("a@b.example"), "2001:db8::8")).envelope,
+        ENVELOPE);
+}
+
+static void own_mail_keeps_its_name_at_an_alias(void **state) {
+    (void)state;
+    expect(ENVELOPE, LOSS_NONE, TO(ALIAS("a@b.example"), "10.1.2.3"));
+    expect(ENVELOPE, LOSS_NONE, TO(ALIAS("a@b.example") DIRECT("u@far.example"), "192.0.2.8"));
+    expect(ENVELOPE, LOSS_NONE,
+           TO("Adsn_orig_rcpt=rfc822;a@b.example\n" DIRECT("u@far.example"), "192.0.2.8"));
+    expect("bob", LOSS_NONE, TO("Asasl_username=bob\n" ALIAS("a@b.example"), "192.0.2.8"));
+}
+
 int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(the_header_below_an_own_hop_is_believed),
@@ -149,6 +201,9 @@ int main(void) {
         cmocka_unit_test(a_wrapped_message_has_lost_its_login),
         cmocka_unit_test(a_header_without_the_name_has_lost_its_login),
         cmocka_unit_test(an_untrusted_filter_has_lost_the_login),
+        cmocka_unit_test(a_note_names_the_login_of_just_its_message),
+        cmocka_unit_test(outside_mail_to_an_alias_counts_apart),
+        cmocka_unit_test(own_mail_keeps_its_name_at_an_alias),
         cmocka_unit_test(a_notice_has_lost_nothing)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -51,8 +51,12 @@ bool route_sender_is_over_own_limit(const struct route *route);
 /** Show the bridge that a limit refuses this slot or message. It takes and counts nothing. */
 void route_provoke_refusal(const struct route *route, unsigned recipients);
 
-/** Say why there is no slot, or no capacity for a message. */
+/** Say why there is no slot, or no capacity for a message. The text names no login. */
 void route_explain_refusal(const struct route *route, unsigned recipients, char *out, size_t size);
+
+/** The same with the name of any sender, for a warning. */
+void route_explain_refusal_to_operator(const struct route *route, unsigned recipients, char *out,
+                                       size_t size);
 
 /** Would it take this limit more than a few minutes to admit so many messages? */
 bool route_limit_is_slow_to_admit(const struct bound *bound, unsigned messages);

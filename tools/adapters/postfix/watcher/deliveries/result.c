@@ -21,8 +21,7 @@
 
 static void note_health(const struct job *job, enum mail_outcome outcome) {
     const struct route *route = &job->result.route;
-    /* The shim of an earlier version sends neither the due time nor the sender. */
-    const bool knows_sender = job->due_at != 0;
+    const bool has_queue_file = job->due_at != 0; /* without one, the sender is unknown */
     const struct delivery_result delivery = {.outcome = outcome,
                                              .reply = job->result.reply,
                                              .to = route_connection_names(route),
@@ -31,7 +30,7 @@ static void note_health(const struct job *job, enum mail_outcome outcome) {
                                              .is_relay =
                                                  settings_name_is_relayhost(route->domain) ||
                                                  settings_name_is_relayhost(route->host),
-                                             .is_bounce = knows_sender && job->sender[0] == '\0'};
+                                             .is_bounce = has_queue_file && job->sender[0] == '\0'};
     receiver_health_note(segment.handle, &delivery, now / MS_PER_S);
 }
 
