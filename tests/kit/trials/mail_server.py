@@ -11,6 +11,7 @@ A subclass has these methods, besides those for the queue commands that its site
 Drawn sites also need stop(), restart(), restart_adapter() and drawn_settings().
 """
 
+import base64
 import math
 import os
 import re
@@ -75,6 +76,8 @@ class MailServer:
             if login and client.has_extn("xclient"):
                 client.docmd("XCLIENT", f"LOGIN={login}")
                 client.ehlo()
+            elif not login.isascii():  # smtplib cannot encode it
+                client.docmd("AUTH PLAIN", base64.b64encode(f"\0{login}\0any".encode()).decode())
             elif login:
                 client.login(login, "any")
             for identity, sender, recipients in messages:
@@ -85,10 +88,11 @@ class MailServer:
                 ids.append(found and found[1])
         return ids
 
-    def sendmail(self, messages):
-        """As submit(), but as a local program."""
+    def sendmail(self, messages, user=""):
+        """As submit(), but as a local program of this user; by default of root."""
+        as_user = ["setpriv", f"--reuid={user}", f"--regid={user}", "--clear-groups"] if user else []
         for identity, sender, recipients in messages:
-            self.host.run("sendmail", "-oi", "-f", sender, *recipients, input=fates.text(identity, sender))
+            self.host.run(*as_user, "sendmail", "-oi", "-f", sender, *recipients, input=fates.text(identity, sender))
         return [None] * len(messages)
 
     def send_in_jobs(self, messages):
