@@ -17,6 +17,7 @@
 #include <string.h>
 
 #include "conf/base/array.h"
+#include "conf/base/local_user.h"
 #include "conf/base/name.h"
 
 /* Return the parts that a section names. [global] counts each domain. */
@@ -117,7 +118,17 @@ bool section_lists_name(const struct conf *conf, const struct conf_limit *limit,
                         const char *name) {
     const struct conf_selector *selector = &conf->selector[limit->selector];
     struct conf_selector key = {.part = part};
+
     (void)snprintf(key.name, sizeof key.name, "%s", name);
+    if (part == CONF_PART_SENDER || part == CONF_PART_NOT_SENDER) {
+        const struct sender_forms forms = sender_forms(name);
+        memcpy(key.name, forms.also, sizeof forms.also);
+        if (bsearch(&key, selector, limit->selectors, sizeof key, section_compare_selectors) !=
+            NULL) {
+            return true;
+        }
+        memcpy(key.name, forms.counted, sizeof forms.counted);
+    }
 
     /* Try the name, and then ever wider patterns for it. */
     do {

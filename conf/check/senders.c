@@ -3,8 +3,8 @@
  * Look up the local users that a configuration names as senders, and find senders that are probably
  * mistyped. A sender that matches no mail is not limited, and nothing else would show that.
  *
- * Mail servers name a local user by number, as in uid:1000. An operator may also write uid:alice,
- * which has to be converted with the user database of this host.
+ * A user of a directory counts by its number, as in uid:1000 (local_user.h). An operator may also
+ * write uid:alice, which has to be converted with the user database of this host.
  */
 #include "conf/check/senders.h"
 
@@ -14,9 +14,10 @@
 #include <string.h>
 #include <strings.h>
 
+#include "conf/base/address_name.h"
+#include "conf/base/local_user.h"
 #include "conf/base/name.h"
-
-#define USER_PREFIX "uid:"
+#include "conf/base/passwd_file.h"
 
 enum { PASSWD_STRINGS_SIZE = 4096 }; /* for the strings of a struct passwd */
 
@@ -28,7 +29,11 @@ long sender_find_user(const char *name) {
     char strings[PASSWD_STRINGS_SIZE];
     struct passwd entry;
     struct passwd *found = NULL;
+    struct passwd_user user;
 
+    if (passwd_file_find_name(name, &user) && strcmp(user.name, name) == 0) {
+        return (long)user.number;
+    }
     (void)getpwnam_r(name, &entry, strings, sizeof strings, &found);
     return found != NULL ? (long)found->pw_uid : -1;
 }
@@ -39,7 +44,8 @@ bool sender_names_user(const char *sender) {
     }
 
     const char *name = sender + strlen(USER_PREFIX);
-    const bool is_number = *name != '\0' && name[strspn(name, "0123456789")] == '\0';
+    const size_t digits = strspn(name, "0123456789");
+    const bool is_number = digits > 0 && (name[digits] == '\0' || name[digits] == '/');
     return !is_number;
 }
 
@@ -93,4 +99,76 @@ const char *sender_find_mistake(const char *sender) {
                "*@DOMAIN";
     }
     return NULL;
+}
+
+/* ---- a sender on the command line ---- */
+
+enum sender_kind sender_kind_of(const char *sender) {
+    if (has_prefix(sender, "from:")) {
+        return SENDER_ADDRESS;
+    }
+    if (has_prefix(sender, USER_PREFIX)) {
+        return SENDER_USER;
+    }
+    return *sender == '*' ? SENDER_DOMAIN : SENDER_LOGIN;
+}
+
+/* Counters show a name in lower case, so accept any case. @return false: there is no such user */
+static bool set_user_by_name(struct typed_sender *out, const char *name) {
+    struct passwd_user user;
+    const long number =
+        passwd_file_find_name(name, &user) ? (long)user.number : sender_find_user(name);
+    if (number < 0) {
+        return false;
+    }
+
+    char named[SLOTSHARE_SENDER_MAX + 1];
+    (void)snprintf(out->number, sizeof out->number, USER_PREFIX "%ld", number);
+    memcpy(named, out->number, sizeof named);
+    local_user_add_name(named);
+    memcpy(out->other, sender_forms(named).counted, sizeof out->other);
+    return true;
+}
+
+bool typed_sender_parse(const char *text, struct typed_sender *out) {
+    char name[SLOTSHARE_SENDER_MAX + 1];
+    const bool is_only_login = has_prefix(text, TYPED_LOGIN);
+
+    *out = (struct typed_sender){.text = text};
+    if (is_only_login) {
+        text += strlen(TYPED_LOGIN);
+    } else if (has_prefix(text, TYPED_ADDRESS) && strchr(text, '@') != NULL) {
+        text += strlen(TYPED_ADDRESS);
+        *out = (struct typed_sender){.text = text, .is_by_address = true};
+    }
+    if (name_normalize_listed_sender(text, name) <= 0) {
+        return false;
+    }
+
+    const enum sender_kind kind = sender_kind_of(name);
+    if (kind == SENDER_LOGIN) {
+        memcpy(out->login, name, sizeof name);
+    }
+    if (is_only_login) {
+        return kind == SENDER_LOGIN;
+    }
+
+    if (kind == SENDER_LOGIN && strchr(text, '@') != NULL) {
+        address_name(text, out->other);
+    } else if (kind == SENDER_LOGIN) {
+        (void)set_user_by_name(out, text);
+    } else if (kind == SENDER_ADDRESS && strchr(text, '@') != NULL) {
+        address_name(text + strlen("from:"), out->other);
+    } else if (!sender_names_user(text)) {
+        memcpy(out->other, sender_forms(name).counted, sizeof out->other);
+    } else if (!set_user_by_name(out, text + strlen(USER_PREFIX))) {
+        memcpy(out->other, name, sizeof name);
+        out->is_unknown_user = true;
+    }
+    return true;
+}
+
+void typed_sender_name_other(const struct typed_sender *typed, char out[SLOTSHARE_SENDER_MAX + 1]) {
+    memcpy(out, *typed->number != '\0' ? typed->number : typed->other, SLOTSHARE_SENDER_MAX + 1);
+    local_user_add_name(out);
 }

@@ -8,6 +8,7 @@
 
 #include <string.h>
 
+#include "conf/base/local_user.h"
 #include "conf/base/name.h"
 #include "conf/ruleset/format.h"
 
@@ -16,6 +17,20 @@ static uint64_t hash_of_part(unsigned index, const struct name *name) {
         return hash_name(name->text, name->length);
     }
     return compiled_name_hash(name->text, name->length);
+}
+
+/* @return the length of the name that the sender counts by */
+static int set_sender(struct connection_names *names, const char *sender) {
+    char *counted = names->part[SENDER].text;
+    struct name *also = &names->also_listed;
+    if (!sender_is_local_user(sender)) {
+        return (int)(stpcpy(counted, sender) - counted);
+    }
+
+    const struct sender_forms forms = sender_forms(sender);
+    also->length = (uint32_t)(stpcpy(also->text, forms.also) - also->text);
+    also->hash = hash_of_part(SENDER, also);
+    return (int)(stpcpy(counted, forms.counted) - counted);
 }
 
 bool connection_names_normalize(struct connection_names *names,
@@ -30,10 +45,11 @@ bool connection_names_normalize(struct connection_names *names,
 
     /* Cut the sender off the identity. */
     char *comma = length[BINDING] > 0 ? strchr(identity, ',') : NULL;
+    names->also_listed.length = 0;
     if (comma != NULL) {
         *comma = '\0';
         length[BINDING] = (int)(comma - identity);
-        length[SENDER] = (int)(stpcpy(part[SENDER].text, comma + 1) - part[SENDER].text);
+        length[SENDER] = set_sender(names, comma + 1);
     }
 
     /* Then cut off the address, so that only the binding is left. */

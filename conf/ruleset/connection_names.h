@@ -32,8 +32,9 @@ struct name {
 /* The normalized names of a connection. */
 struct connection_names {
     struct name part[PART_COUNT + 1];
-    unsigned known;      /* enum conf_part bits: the names that the connection has */
-    const char *address; /* in the identity, behind the NUL of the binding; "": none */
+    struct name also_listed; /* the other form of a local user (local_user.h); length 0: none */
+    unsigned known;          /* enum conf_part bits: the names that the connection has */
+    const char *address;     /* in the identity, behind the NUL of the binding; "": none */
 };
 
 /* The names that each scope needs. */

@@ -14,8 +14,11 @@
 #include "shm/limits/caps.h"
 
 #include "base/macros.h"
+#include "conf/base/local_user.h"
+#include "conf/base/sender.h"
 #include "shm/limits/excess.h"
 #include "shm/table/rate_window.h"
+#include "shm/table/throttle.h"
 
 /* ---- resolving ------------------------------------------------------------------------------- */
 
@@ -62,6 +65,49 @@ static void add_counters_of_upcoming_rules(const struct ruleset *active,
     }
 }
 
+static bool has_override(const struct segment *segment, const struct ruleset_match *match) {
+    struct conf_override throttle;
+    uint32_t index;
+    uint32_t generation;
+
+    return counter_find(segment, match->counter, match->length, &index, &generation) ==
+               SLOTSHARE_OK &&
+           throttle_read(segment, index, &throttle) && !throttle.over &&
+           !conf_override_is_back_off(&throttle);
+}
+
+/* A local user counts by its name (local_user.h). But an override of "uid:1000" is of whoever has
+ * that number, on each host. So while the counter of the number has one, mail counts there, too. */
+static void add_overrides_of_user_number(const struct segment *segment,
+                                         const struct ruleset *active,
+                                         struct slotshare_connection connection,
+                                         struct ruleset_matches *matches) {
+    /* relaxed: as in throttle_next() */
+    if (connection.binding == NULL ||
+        atomic_load_explicit(&segment->header->throttles, memory_order_relaxed) == 0) {
+        return;
+    }
+
+    char identity[SLOTSHARE_BINDING_MAX + 1];
+    *stpncpy(identity, connection.binding, SLOTSHARE_BINDING_MAX) = '\0';
+    char *comma = strchr(identity, ',');
+    if (comma == NULL || !local_user_number(comma + 1, comma + 1)) {
+        return;
+    }
+
+    struct ruleset_matches found;
+    connection.binding = identity;
+    if (ruleset_resolve(active, &connection, /* message = */ true, &found) != SLOTSHARE_OK) {
+        return;
+    }
+    for (uint32_t i = 0; i < found.count; i++) {
+        if (counter_is_of_sender(found.match[i].counter) &&
+            has_override(segment, &found.match[i])) {
+            ruleset_add_unique_match(matches, &found.match[i]);
+        }
+    }
+}
+
 static bool limits_gen_is_unchanged(const struct segment *segment, uint64_t limits_gen) {
     /* The second read of a sequence lock. The fence keeps the reads of the rule sets before it: see
      * advance_limits_gen(). */
@@ -83,6 +129,9 @@ int caps_resolve_connection(const struct segment *segment,
         if (result == SLOTSHARE_OK) {
             add_counters_of_upcoming_rules(&active, &pending, connection, is_message, matches);
             add_counters_of_upcoming_rules(&active, &ceiling, connection, is_message, matches);
+        }
+        if (result == SLOTSHARE_OK && is_message && connection != NULL) {
+            add_overrides_of_user_number(segment, &active, *connection, matches);
         }
 
         if (limits_gen_is_unchanged(segment, limits_gen)) {

@@ -1,9 +1,11 @@
 /* SPDX-License-Identifier: MIT */
-/* Command lines of slotshare's commands, with their real tables, and addresses of connections in
- * slotshare-socket and the adapters. The first byte selects one. The rest are words, each with a
- * NUL. */
+/* Command lines of slotshare's commands, with their real tables, and single words: senders, and
+ * addresses of connections in slotshare-socket and the adapters. The first byte selects one. The
+ * rest are words, each with a NUL. */
 #include <string.h>
 
+#include "conf/base/local_user.h"
+#include "conf/check/senders.h"
 #include "tests/fuzz/input.h"
 #include "tools/adapters/lib/tcp_state.h"
 #include "tools/slotshare/commands.h"
@@ -47,6 +49,18 @@ static void parse(const struct command *command, char *words, size_t size) {
     }
 }
 
+static void parse_sender(const char *text) {
+    struct typed_sender typed;
+    char sender[SLOTSHARE_SENDER_MAX + 1];
+
+    if (typed_sender_parse(text, &typed)) {
+        typed_sender_name_other(&typed, sender);
+        must(!sender_is_local_user(sender) ||
+                 sender_is_listed_as(sender, sender_forms(sender).counted),
+             "a user is not listed by the name that it counts by");
+    }
+}
+
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     static char words[ROOM + 1];
     struct input input = {data, size};
@@ -60,6 +74,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     if (choice % (COMMANDS + 1) == COMMANDS) {
         struct connection_ends ends;
         (void)connection_parse_endpoints(&ends, words);
+        parse_sender(words);
     } else {
         parse(commands[choice % (COMMANDS + 1)], words, length);
     }

@@ -19,7 +19,19 @@ int address_join_options(const struct command *self, const char *binding, const 
 /** The names of one sender's counter, for struct slotshare_section. */
 struct sender_counter {
     char identity[SLOTSHARE_BINDING_MAX + 1], limit[SLOTSHARE_BINDING_MAX + 1];
+    char sender[SLOTSHARE_SENDER_MAX + 1]; /**< with a local user's number and name */
 };
+
+/** The senders of one command `override`. */
+struct sender_list {
+    char sender[3][SLOTSHARE_SENDER_MAX + 1]; /**< at most a login, and a user's name and number */
+    size_t count;                             /**< 0: take the name as it was typed */
+};
+
+/** List the senders that a typed name fits (struct typed_sender), and that have an override to
+ * clear, or else a limit. */
+void sender_list_meant(const struct bridge_client *client, const char *text, bool clears,
+                       const struct slotshare_section *names, struct sender_list *out);
 
 /** What an override does. To stop mail or to clear, any one of several limits serves. */
 enum sender_action { SENDER_STOP, SENDER_SLOW, SENDER_CLEAR };

@@ -100,7 +100,7 @@ def names_of_exims_senders(t):
     t.finish()
     if t.with_slotshare:
         counted = {name.partition("~")[0]: count for name, count in counted_senders(t).items()}
-        t.require(counted == {"alice_b": 1, "uid:33": 1}, f"counted {counted}")
+        t.require(counted == {"alice_b": 1, "uid:www-data": 1}, f"counted {counted}")
 
 
 @site(*HARAKA)
@@ -175,4 +175,4 @@ def names_of_senders(t):
     if t.with_slotshare:
         counted = {name.partition("xxx")[0]: count for name, count in counted_senders(t).items()}
         t.require(counted == {"alice@sender.example": 2, "from:alice@sender.example": 1, "from:list@sender.example": 2,
-                              "a_b__c_": 1, "uid:33": 1}, f"counted {counted}")
+                              "a_b__c_": 1, "uid:www-data": 1}, f"counted {counted}")

@@ -15,6 +15,7 @@
 
 #include <string.h>
 
+#include "conf/base/local_user.h"
 #include "conf/base/parser.h"
 #include "shm/monitor/mail/limits.h"
 #include "shm/monitor/mail/table.h"
@@ -240,7 +241,8 @@ static bool selector_names_identity(const struct conf_selector *selector,
     if (selector->part == CONF_PART_BINDING && is_given_and_equal(from->binding, selector->name)) {
         return true;
     }
-    return selector->part == CONF_PART_SENDER && is_given_and_equal(from->sender, selector->name);
+    return selector->part == CONF_PART_SENDER && *from->sender != '\0' &&
+           sender_is_listed_as(from->sender, selector->name) && *selector->name != '*';
 }
 
 /* Return whether the [limit] of this name lists the binding or the sender. A [limit] keeps its
@@ -276,7 +278,8 @@ static bool counter_names_identity(const struct question *question, const struct
     }
     return is_given_and_equal(from->binding, of_counter.binding) ||
            is_given_and_equal(from->address, of_counter.address) ||
-           is_given_and_equal(from->sender, of_counter.sender);
+           is_given_and_equal(sender_forms(from->sender).counted, of_counter.sender) ||
+           is_given_and_equal(sender_forms(from->sender).also, of_counter.sender);
 }
 
 bool question_has_mail_in_other_counter(const struct question *question, const char *counter) {

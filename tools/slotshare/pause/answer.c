@@ -41,3 +41,9 @@ const char *answer_command_of_way(const json_t *way) {
     }
     return field_equals(way, "name", WAY_EXIM) ? "exim" : NULL;
 }
+
+/* Such a way shows under the name of whatever reports for it, such as slotshare-socket. */
+bool answer_is_way_of_library(const json_t *way) {
+    return answer_command_of_way(way) == NULL && !field_equals(way, "name", WAY_HARAKA) &&
+           !field_equals(way, "name", WAY_KUMOMTA) && !field_equals(way, "name", WAY_GATE);
+}

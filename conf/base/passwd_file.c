@@ -1,0 +1,199 @@
+/* SPDX-License-Identifier: MIT */
+/* Keep the users of /etc/passwd in two sorted arrays: see passwd_file.h. If the file cannot be
+ * read, the arrays stay as they are, so that no user changes its name for a moment. */
+#include "conf/base/passwd_file.h"
+
+#include <errno.h>
+#include <pthread.h>
+#include <pwd.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/stat.h>
+#include <time.h>
+
+#include "conf/base/array.h"
+
+#define PASSWD_PATH "/etc/passwd"
+
+enum { LINE_BYTES = 65536 };
+
+struct row {
+    struct passwd_user user;
+    size_t rank; /* among rows with one number, the lowest names it */
+};
+
+struct rows {
+    struct row *row;
+    size_t count, capacity;
+};
+
+static pthread_mutex_t mutex = PTHREAD_MUTEX_INITIALIZER;
+static struct {
+    struct rows by_name;        /* the users of the file */
+    struct rows by_number;      /* one for each number, also of deleted users */
+    struct stat file;           /* when it was read */
+    struct timespec checked_at; /* on the coarse clock */
+} known;
+
+static int compare_names(const void *a, const void *b) {
+    return strcasecmp(((const struct row *)a)->user.name, ((const struct row *)b)->user.name);
+}
+
+static int compare_numbers(const void *a, const void *b) {
+    const uid_t of_a = ((const struct row *)a)->user.number;
+    const uid_t of_b = ((const struct row *)b)->user.number;
+    return (of_a > of_b) - (of_a < of_b);
+}
+
+static int compare_numbers_and_ranks(const void *a, const void *b) {
+    const int order = compare_numbers(a, b);
+    if (order != 0) {
+        return order;
+    }
+    return ((const struct row *)a)->rank < ((const struct row *)b)->rank ? -1 : 1;
+}
+
+/* ---- reading ---- */
+
+static bool append(struct rows *list, const struct passwd_user *user) {
+    struct row *added = array_add(&list->row, &list->count, &list->capacity, sizeof *added);
+    if (added != NULL) {
+        *added = (struct row){*user, .rank = list->count};
+    }
+    return added != NULL;
+}
+
+static bool append_all(struct rows *list, const struct rows *more) {
+    for (size_t i = 0; i < more->count; i++) {
+        if (!append(list, &more->row[i].user)) {
+            return false;
+        }
+    }
+    return true;
+}
+
+/* A line that begins with '+' or '-' refers to NIS, and has no user of its own. */
+static bool read_users(struct rows *list) {
+    FILE *file = fopen(PASSWD_PATH, "re");
+    char *strings = malloc(LINE_BYTES);
+    int error = file != NULL && strings != NULL ? 0 : EIO;
+    struct passwd line;
+    struct passwd *found;
+
+    while (error == 0 && (error = fgetpwent_r(file, &line, strings, LINE_BYTES, &found)) == 0) {
+        struct passwd_user user = {.number = line.pw_uid};
+        const size_t length = strlen(line.pw_name);
+        if (length <= PASSWD_NAME_MAX && strchr("+-", line.pw_name[0]) == NULL) {
+            memcpy(user.name, line.pw_name, length);
+            error = append(list, &user) ? 0 : ENOMEM;
+        }
+    }
+
+    free(strings);
+    if (file != NULL) {
+        (void)fclose(file);
+    }
+    return error == ENOENT; /* ENOENT is the end of the file */
+}
+
+static void keep_first_of_each_number(struct rows *list) {
+    size_t kept = 0;
+
+    array_sort(list->row, list->count, sizeof *list->row, compare_numbers_and_ranks);
+    for (size_t i = 0; i < list->count; i++) {
+        if (kept == 0 || compare_numbers(&list->row[kept - 1], &list->row[i]) != 0) {
+            list->row[kept++] = list->row[i];
+        }
+    }
+    list->count = kept;
+}
+
+static bool read_file(void) {
+    struct rows by_name = {0};
+    struct rows by_number = {0};
+
+    if (!read_users(&by_name) || !append_all(&by_number, &by_name) ||
+        !append_all(&by_number, &known.by_number)) {
+        free(by_name.row);
+        free(by_number.row);
+        return false;
+    }
+    array_sort(by_name.row, by_name.count, sizeof *by_name.row, compare_names);
+    keep_first_of_each_number(&by_number);
+
+    free(known.by_name.row);
+    free(known.by_number.row);
+    known.by_name = by_name;
+    known.by_number = by_number;
+    return true;
+}
+
+static bool is_same_time(struct timespec a, struct timespec b) {
+    return a.tv_sec == b.tv_sec && a.tv_nsec == b.tv_nsec;
+}
+
+/* Look at the file only once in a tick of the coarse clock, which is a few milliseconds. A limit
+ * can list thousands of users, and a stat() for each would cost more than all the rest. */
+static void follow_file(void) {
+    struct timespec now;
+    struct stat file;
+
+    (void)clock_gettime(CLOCK_MONOTONIC_COARSE, &now);
+    if (is_same_time(now, known.checked_at) || stat(PASSWD_PATH, &file) != 0) {
+        return;
+    }
+
+    const bool is_unchanged = file.st_ino == known.file.st_ino &&
+                              file.st_size == known.file.st_size &&
+                              is_same_time(file.st_ctim, known.file.st_ctim);
+    if (is_unchanged || read_file()) {
+        known.file = file;
+        known.checked_at = now;
+    }
+}
+
+/* ---- searching ---- */
+
+static void lock(void) {
+    pthread_mutex_lock(&mutex);
+}
+
+static void unlock(void) {
+    pthread_mutex_unlock(&mutex);
+}
+
+/* Otherwise a child could inherit the mutex from a thread that it does not have. */
+static void lock_during_forks(void) {
+    (void)pthread_atfork(lock, unlock, unlock);
+}
+
+static bool find(const struct rows *list, const struct row *key,
+                 int (*compare)(const void *, const void *), struct passwd_user *out) {
+    static pthread_once_t once = PTHREAD_ONCE_INIT;
+
+    (void)pthread_once(&once, lock_during_forks);
+    lock();
+    follow_file();
+    const struct row *found = array_search(key, list->row, list->count, sizeof *key, compare);
+    if (found != NULL) {
+        *out = found->user;
+    }
+    unlock();
+    return found != NULL;
+}
+
+bool passwd_file_find_number(uid_t number, struct passwd_user *out) {
+    return find(&known.by_number, &(struct row){.user.number = number}, compare_numbers, out);
+}
+
+bool passwd_file_find_name(const char *name, struct passwd_user *out) {
+    struct row key = {0};
+    const size_t length = strlen(name);
+    if (length > PASSWD_NAME_MAX) {
+        return false;
+    }
+
+    memcpy(key.user.name, name, length);
+    return find(&known.by_name, &key, compare_names, out);
+}

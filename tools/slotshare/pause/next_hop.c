@@ -1,0 +1,76 @@
+/* SPDX-License-Identifier: MIT */
+/* Look for the name of a next hop: see next_hop.h. */
+#include "tools/slotshare/pause/next_hop.h"
+
+#include <string.h>
+
+#include "conf/base/name.h"
+#include "shm/monitor/snapshot.h"
+#include "tools/slotshare/relay.h"
+
+enum { SMARTHOSTS_MAX = 16 };
+
+struct search {
+    const char *name;
+    bool is_found;
+};
+
+/* @param name  can be NULL */
+static void compare_name(struct search *search, const char *name) {
+    search->is_found |= name != NULL && strcasecmp(name, search->name) == 0;
+}
+
+static void compare_hop(const struct relay *hop, void *search) {
+    compare_name(search, hop->name);
+}
+
+static void search_limits(struct search *search, const struct conf *conf) {
+    for (size_t i = 0; i < conf->limits; i++) {
+        compare_name(search, conf->limit[i].name);
+    }
+    for (size_t i = 0; i < conf->selectors; i++) {
+        compare_name(search, conf->selector[i].name);
+    }
+}
+
+static void search_counters(struct search *search, const struct bridge_client *client) {
+    static const struct snapshot_choice all_counters = {.idle = true};
+    struct segment_reader reader = {.name = client->name, .directory = client->directory};
+    struct snapshot snapshot = {0};
+    struct name_parts parts;
+
+    (void)snapshot_read(&reader, &all_counters, &snapshot);
+    for (size_t i = 0; i < snapshot.counters; i++) {
+        if (name_split_counter(snapshot.counter[i].stat.name, &parts)) {
+            compare_name(search, parts.connection.domain);
+            compare_name(search, parts.connection.host);
+        }
+    }
+    snapshot_free(&snapshot);
+    segment_reader_close(&reader);
+}
+
+static void search_routes(struct search *search) {
+    struct relay relay[SMARTHOSTS_MAX];
+
+    const size_t smarthosts = query_exim_smarthosts(relay, SMARTHOSTS_MAX);
+    for (size_t i = 0; i < smarthosts; i++) {
+        compare_hop(&relay[i], search);
+    }
+    if (query_postfix_relayhost(relay)) {
+        compare_hop(relay, search);
+    }
+    visit_postfix_next_hops(compare_hop, search);
+}
+
+bool next_hop_is_known(const struct bridge_client *client, const struct conf *conf,
+                       const char *name) {
+    struct search search = {.name = name};
+
+    if (conf != NULL) {
+        search_limits(&search, conf);
+    }
+    search_counters(&search, client);
+    search_routes(&search);
+    return search.is_found;
+}
