@@ -21,7 +21,7 @@ int status_file_publish(const char *segment, const json_t *status_file, int *fd)
 /**
  * Read the status file of a running bridge. Its contents are not checked.
  * @param segment  path of the segment, or of its admin socket
- * @return a new object; NULL: no bridge runs, or one of an earlier version
+ * @return a new object; NULL: no bridge runs
  */
 json_t *status_file_read(const char *segment);
 

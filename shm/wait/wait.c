@@ -310,7 +310,7 @@ void wait_wake_all_of_segment(const struct segment *segment) {
 
 /* A claim decides only the order of callers, not how many slots they acquire, so relaxed accesses
  * are enough. counter.yield has the time when the claim ends, or 0 if there is none. The time is
- * shifted left by one bit, because the first version also uses the lowest bit. */
+ * shifted left by one bit, which is part of the segment's layout. */
 enum {
     CLAIM_TIME_SHIFT = 1,
     CLAIM_MS = 150, /* longer than REAP_EVERY_MS, so that a queue tries again in time */

@@ -17,7 +17,7 @@ struct bridge_client;
 bool quota_fetch_breakdown(const struct bridge_client *client, const char *counter, json_t **out);
 
 /** Return a new array with the breakdowns of the most used quotas of which a part is assumed or set
- * aside. NULL: no bridge answers, or it has an earlier version. */
+ * aside. NULL: no bridge answers. */
 json_t *quota_fetch_breakdowns(const struct bridge_client *client);
 
 /** Write a breakdown as clauses that each begin with a newline. Write nothing if all that counts

@@ -349,8 +349,8 @@ static void deltas(void **state) {
     talk_end(&talk);
 }
 
-/* A node that misses a message requests a whole sweep. An older version waits for the next regular
- * one. */
+/* A node that misses a message requests a whole sweep. One whose request is lost waits for the
+ * next regular one. */
 static void losses(void **state) {
     (void)state;
     struct talk talk;

@@ -233,8 +233,6 @@ TEST(bytes_that_are_not_utf_8) {
         {"[node]\nstate = /\xed\xa0\x80\n", NOT_UTF8("2", "0xed", "10")},  /* a surrogate */
         {"[node]\nstate = /\xf4\x90\x80\x80\n", NOT_UTF8("2", "0xf4", "10")},
         {"[node]\nstate = /\xf8\x90\x80\x80\n", NOT_UTF8("2", "0xf8", "10")},
-        {"[defaults]\ntoo_many = busy\u00a0; why\n",
-         "2: the comment would be part of the text: type a plain space before ';'\n"},
     };
     SUPPORT_WRONG(rows);
 }

@@ -107,13 +107,15 @@ static struct mail_domain *add_domain(struct service *service, struct site *site
     return domain;
 }
 
-void site_domains_record_mail(struct service *service, struct site *site, const char *name,
-                              int64_t within_ms) {
+void site_domains_record_mail(struct service *service, struct site *site, const char *name) {
+    enum {
+        ENTER_MS = 2000
+    }; /* announced mail is in its queue by then; the module caches for 1 s */
     if (name == NULL || strlen(name) >= HOST_BYTES) {
         return;
     }
 
-    const int64_t entered_by = service_clock() + within_ms;
+    const int64_t entered_by = service_clock() + ENTER_MS;
     struct mail_domain **found = tfind(&name, &site->tree, compare_names);
     struct mail_domain *domain = found != NULL ? *found : add_domain(service, site, name);
     if (domain == NULL) {

@@ -33,7 +33,6 @@ struct name_entry *site_domains_find_or_add_entry(struct service *service, const
 /** Free the oldest domain of a site, which must have one. */
 void site_domains_forget_oldest(struct service *service, struct site *site);
 
-/** Note that mail of a domain enters a queue within `within_ms`. Unless that was known already,
+/** Note that mail of a domain is about to enter a queue. Unless that was known already,
  * the domain becomes the site's newest, so that each queue examines it again. */
-void site_domains_record_mail(struct service *service, struct site *site, const char *name,
-                              int64_t within_ms);
+void site_domains_record_mail(struct service *service, struct site *site, const char *name);
