@@ -20,6 +20,7 @@ import_product_from(COMMAND_MODULES)
 import exim_gaps  # noqa: E402
 import haraka_gaps  # noqa: E402
 import limit_gaps  # noqa: E402
+import mailserver  # noqa: E402
 import postfix_gaps  # noqa: E402
 import postfix_senders  # noqa: E402
 
@@ -293,6 +294,23 @@ class HarakaTest(GapCase):
     def test_the_guides(self):
         names = "relay-news", "relay-shop", "news-1", "new-ip"
         self.expect_quiet_guides({"slotshare": "[bindings]\n" + "".join(f"192.0.2.{n} = {name}\n" for n, name in enumerate(names))})
+
+
+class MailboxDomains(GapCase):
+    def check(self, text, is_check=True):
+        with unittest.mock.patch("mailserver.CONFIGS", [self.config(text)]), contextlib.redirect_stdout(io.StringIO()) as output:
+            return mailserver.report("Postfix", [], is_check), output.getvalue()
+
+    def test_check_fails_for_one_that_is_written_as_a_host(self):
+        for text in '[host "Gmail.com"]\nconnections = 2\n', limit("hosts = mx.example gmail.com", "connections = 2"):
+            status, output = self.check(text)
+            self.assertEqual((status, output.count("misses the mail to gmail.com")), (1, 1))
+            self.assertEqual(self.check(text, is_check=False)[0], 0)
+
+    def test_names_that_can_match_pass(self):
+        for text in (limit("domains = gmail.com"), limit("hosts = shop.com"), limit("hosts = outlook.com *.outlook.com"),
+                     *shipped_limits()):
+            self.assertEqual(self.check(text), (0, "Postfix obeys the limits\n"), text)
 
 
 if __name__ == "__main__":

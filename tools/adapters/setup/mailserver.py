@@ -14,6 +14,7 @@ import time
 from collections.abc import Callable, Iterable
 from typing import Any
 
+import mailbox_domains
 from usual_file import CONFIGS
 
 WRONG, USAGE, UNAVAILABLE, FULL, BAD_CONFIG = 1, 64, 69, 75, 78
@@ -87,6 +88,9 @@ def as_root(*commands: str) -> str:
 
 def report(server: str, problems: list[str], is_check: bool = True) -> int:
     """Print the result of a check. At the end of 'on', problems are warnings, because the changes are made."""
+    if is_check and (config := usual_config()):
+        status, listing = call("slotshare", "__sections", config)
+        problems = [*problems, *(mailbox_domains.problems(listing) if status == 0 else ())]
     if is_check or not problems:
         print("\n".join(problems) or f"{server} obeys the limits", flush=True)
         return WRONG if problems else 0
