@@ -234,6 +234,8 @@ TEST(a_senders_domain_slows_nobody_else) {
         {"421 4.7.28 An unusual rate of mail from your SPF domain. It was rate limited.",
          REPLY_IGNORED},
         {"421 4.7.28 An unusual rate of mail containing one of your URL domains", REPLY_IGNORED},
+        {"451 4.2.0 Throttled - https://postmaster.comcast.net/smtp-error-codes.php#RL000010",
+         REPLY_IGNORED},
         {"451 Rate limit for DKIM signer a.example exceeded", REPLY_IGNORED},
         {"421 4.7.0 Suspicious due to the very low reputation of the sending domain",
          REPLY_IGNORED},
