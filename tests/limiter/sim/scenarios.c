@@ -359,14 +359,13 @@ const struct sim_scenario *sim_scenario_of(uint64_t seed) {
 }
 
 const struct sim_scenario *sim_scenario(const char *name) {
-    for (const struct sim_scenario *s = sim_scenarios; s->name != NULL; s++) {
-        if (strcmp(s->name, name) == 0) {
-            return s;
-        }
-    }
-    for (const struct sim_scenario *s = sim_directed; s->name != NULL; s++) {
-        if (strcmp(s->name, name) == 0) {
-            return s;
+    const struct sim_scenario *const lists[] = {sim_scenarios, sim_directed, sim_open_faults};
+
+    for (size_t i = 0; i < sizeof lists / sizeof(void *); i++) {
+        for (const struct sim_scenario *s = lists[i]; s->name != NULL; s++) {
+            if (strcmp(s->name, name) == 0) {
+                return s;
+            }
         }
     }
     return NULL;
