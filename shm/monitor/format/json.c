@@ -61,10 +61,27 @@ json_t *snapshot_rows_json(const struct snapshot *snapshot, enum view_name name)
     return out;
 }
 
-json_t *snapshot_json(const struct snapshot *snapshot) {
+/* Return the problems, and after them all pauses. */
+static json_t *trouble_json(const struct snapshot *snapshot) {
     struct problem_list problems;
+    size_t i;
+    const json_t *pause;
 
-    problems_detect(snapshot, PROBLEM_WAIT_MS, &problems);
+    problems_detect_without_pauses(snapshot, PROBLEM_WAIT_MS, &problems);
+    json_t *trouble = problems_json(&problems);
+
+    json_array_foreach(snapshot->pauses, i, pause) {
+        problem_list_clear(&problems);
+        problem_add_pause_note(&problems, pause);
+
+        json_t *note = problems_json(&problems);
+        (void)json_array_extend(trouble, note);
+        json_decref(note);
+    }
+    return trouble;
+}
+
+json_t *snapshot_json(const struct snapshot *snapshot) {
     /* clang-format off */
     json_t *root = json_pack("{s:i, s:I, s:b, s:b, s:I, s:o, s:o, s:o}",
                              "format", JSON_FORMAT,
@@ -72,7 +89,7 @@ json_t *snapshot_json(const struct snapshot *snapshot) {
                              "damaged", (int)snapshot->damaged,
                              "answered", (int)snapshot->answered,
                              "idle", (json_int_t)snapshot->idle,
-                             "trouble", problems_json(&problems),
+                             "trouble", trouble_json(snapshot),
                              "blocked", snapshot_rows_json(snapshot, VIEW_BLOCKED),
                              "segment", row_json(view_table_definition(VIEW_SEGMENT),
                                                  &snapshot->segment));

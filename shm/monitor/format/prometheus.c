@@ -22,6 +22,7 @@
 #include "shm/monitor/format/mail.h"
 #include "shm/monitor/format/view.h"
 #include "shm/monitor/health/list.h"
+#include "shm/util/json_fields.h"
 #include "shm/util/text.h"
 
 /* Each metric is a column of a view (view.h). Its name gets the prefix "slotshare_". The names of
@@ -163,7 +164,7 @@ static void write_segment_info_metric(FILE *out, enum metrics_format format,
     fputs("} 1\n", out);
 }
 
-/* Replace the alarms and pauses of single senders by one of each kind that names nobody. */
+/* Replace the alarms of single senders by one of each kind that names nobody. */
 static void hide_senders(struct problem_list *problems) {
     size_t i = 0;
 
@@ -175,10 +176,7 @@ static void hide_senders(struct problem_list *problems) {
         }
 
         problem_remove(problems, &problems->row[i]);
-        if (strcmp(row.kind, PROBLEM_PAUSE) == 0) {
-            problem_add(problems, &(struct problem_facts){.kind = row.kind, .node = ""},
-                        "PAUSED: the mail of a sender");
-        } else if (row.level > PROBLEM_NOTE) {
+        if (row.level > PROBLEM_NOTE) {
             const struct problem_facts facts = {
                 .kind = row.kind, .level = row.level, .node = "", .since = row.since};
             problem_add(problems, &facts, "a sender has too much mail waiting");
@@ -196,17 +194,8 @@ static const char *command_for_label(const struct problem *row) {
     return row->command;
 }
 
-static void write_all_problem_metrics(FILE *out, enum metrics_format format,
-                                      const struct snapshot *snapshot) {
-    struct problem_list problems;
-
-    problems_detect(snapshot, PROBLEM_WAIT_MS, &problems);
-    if (snapshot->anonymous) {
-        hide_senders(&problems);
-    }
-
-    metrics_write_head(out, format, "trouble_seconds", PROBLEM_HELP);
-    for (const struct problem *row = problems.row; row < problems.row + problems.count; row++) {
+static void write_problems(FILE *out, const struct problem_list *problems) {
+    for (const struct problem *row = problems->row; row < problems->row + problems->count; row++) {
         const char *command = command_for_label(row);
         enum { LABEL_NAME, LABEL_VALUE, LABEL_PARTS };
         const char *const label[][LABEL_PARTS] = {
@@ -222,6 +211,38 @@ static void write_all_problem_metrics(FILE *out, enum metrics_format format,
             metrics_write_quoted_label_value(out, label[i][LABEL_VALUE]);
         }
         fprintf(out, "} %" PRId64 "\n", MAX(age, 0));
+    }
+}
+
+static void write_all_problem_metrics(FILE *out, enum metrics_format format,
+                                      const struct snapshot *snapshot) {
+    struct problem_list problems;
+    bool hides_pause = false;
+    size_t i;
+    const json_t *pause;
+
+    problems_detect_without_pauses(snapshot, PROBLEM_WAIT_MS, &problems);
+    if (snapshot->anonymous) {
+        hide_senders(&problems);
+    }
+    metrics_write_head(out, format, "trouble_seconds", PROBLEM_HELP);
+    write_problems(out, &problems);
+
+    json_array_foreach(snapshot->pauses, i, pause) {
+        if (snapshot->anonymous && counter_is_of_sender(field_text(pause, "counter"))) {
+            hides_pause = true;
+            continue;
+        }
+        problem_list_clear(&problems);
+        problem_add_pause_note(&problems, pause);
+        write_problems(out, &problems);
+    }
+
+    if (hides_pause) {
+        problem_list_clear(&problems);
+        problem_add(&problems, &(struct problem_facts){.kind = PROBLEM_PAUSE, .node = ""},
+                    "PAUSED: the mail of a sender");
+        write_problems(out, &problems);
     }
 }
 

@@ -14,8 +14,8 @@
  *     add_slow_host_problems()          on request, without a status file
  *     problems_detect_in_segment()      unless status_file_is_enough(); repeats the first and third
  *     add_drained_node_notes()          always
- *     add_pause_notes()                 always
  *     add_bridge_problems()             unless the bridge waits to start
+ *     problem_add_pause_note()          always
  *
  * So a problem can be added twice. The list then keeps the texts of the first entry (what, cost,
  * advice and command), the worse level, the earlier `since` and the longer wait. As an exception,
@@ -472,7 +472,7 @@ static void add_drained_node_notes(const struct snapshot *snapshot, struct probl
     }
 }
 
-static void add_pause_note(const json_t *pause, struct problem_list *out) {
+void problem_add_pause_note(struct problem_list *out, const json_t *pause) {
     char cost[PROBLEM_PART_MAX] = "";
     char command[PROBLEM_PART_MAX] = "";
     const struct problem_facts facts = {.kind = PROBLEM_PAUSE,
@@ -494,15 +494,6 @@ static void add_pause_note(const json_t *pause, struct problem_list *out) {
         (void)fclose(text);
     }
     problem_add(out, &facts, "PAUSED: %s", field_text(pause, "pause"));
-}
-
-/* Each host has all pauses of the cluster, so these need not come from the status file. */
-static void add_pause_notes(const struct snapshot *snapshot, struct problem_list *out) {
-    size_t i;
-    const json_t *pause;
-    json_array_foreach(snapshot->pauses, i, pause) {
-        add_pause_note(pause, out);
-    }
 }
 
 /* Drained nodes and witnesses get no session. */
@@ -558,8 +549,8 @@ static void add_bridge_problems(const struct snapshot *snapshot, struct problem_
     }
 }
 
-void problems_detect(const struct snapshot *snapshot, int64_t warn_after_ms,
-                     struct problem_list *out) {
+void problems_detect_without_pauses(const struct snapshot *snapshot, int64_t warn_after_ms,
+                                    struct problem_list *out) {
     const struct slotshare_segment_stat *stat = &snapshot->segment.stat;
 
     problem_list_init(out, stat->clustered ? stat->node : "");
@@ -583,8 +574,20 @@ void problems_detect(const struct snapshot *snapshot, int64_t warn_after_ms,
         problems_detect_in_segment(snapshot, warn_after_ms, out);
     }
     add_drained_node_notes(snapshot, out);
-    add_pause_notes(snapshot, out);
     if (!bridge_waits_to_start) {
         add_bridge_problems(snapshot, out);
+    }
+}
+
+void problems_detect(const struct snapshot *snapshot, int64_t warn_after_ms,
+                     struct problem_list *out) {
+    size_t i;
+    const json_t *pause;
+
+    problems_detect_without_pauses(snapshot, warn_after_ms, out);
+
+    /* Each host has all pauses of the cluster, so these need not come from the status file. */
+    json_array_foreach(snapshot->pauses, i, pause) {
+        problem_add_pause_note(out, pause);
     }
 }

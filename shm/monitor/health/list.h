@@ -94,6 +94,11 @@ struct problem_list {
 /** Make the list empty. node: as in struct problem_list */
 void problem_list_init(struct problem_list *out, const char *node);
 
+/** Remove all entries. The list's node and segment stay. */
+static inline void problem_list_clear(struct problem_list *out) {
+    out->count = 0;
+}
+
 /** Replace the entries of a list by those of another one. Its node and segment stay. */
 void problem_list_copy(struct problem_list *out, const struct problem_list *from);
 
@@ -155,6 +160,13 @@ enum problem_mail problem_mail_of_kind(const char *kind, const char *about);
  * @param warn_after_ms  warn if a process waits for longer, for example PROBLEM_WAIT_MS */
 void problems_detect(const struct snapshot *snapshot, int64_t warn_after_ms,
                      struct problem_list *out);
+
+/** The same without the notes of pauses, of which there can be more than a list holds. */
+void problems_detect_without_pauses(const struct snapshot *snapshot, int64_t warn_after_ms,
+                                    struct problem_list *out);
+
+/** Add the note for an element of snapshot.pauses. */
+void problem_add_pause_note(struct problem_list *out, const json_t *pause);
 
 /** Add the problems that a segment shows: of limits, receivers, connections and tables. */
 void problems_detect_in_segment(const struct snapshot *snapshot, int64_t warn_after_ms,
