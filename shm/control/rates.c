@@ -34,6 +34,11 @@ int control_visit_rate(struct control *control, uint32_t index, control_rate_vis
     }
 
     (void)caps_get_counter_setup(segment, control->name, &setup);
+
+    /* Only an acquire gives a counter its new window. An idle one would expire by the old one. */
+    if (conf_padded_window_ms(setup.now.seconds) > rate_window_ms(segment, index)) {
+        caps_revalidate(segment, index);
+    }
     assumed_usage_apply(control, index, &setup);
 
     /* Read the name again, because the entry may have got another counter before its usage was
