@@ -40,7 +40,7 @@ static bool had_quota_before(const struct daemon *daemon) {
 }
 
 /* If the configuration has no quota, workers need no bridge, and no earlier usage is unknown. A
- * quota that is added later counts from then on, as a renamed one does. */
+ * quota that is added later counts from then on. */
 static void note_config_has_no_quotas(struct daemon *daemon) {
     const struct ruleset rules = control_rules(daemon->control);
 
@@ -132,7 +132,8 @@ static void restore_usage(struct daemon *daemon, const struct state_records *fil
                           const struct state_record *last, bool nothing_was_sent) {
     const uint64_t age = checkpoint_record_age_s(daemon, last);
     const bool is_dated_single_host = !daemon->conf->clustered && checkpoint_age_is_usable(age);
-    /* Without the line "boot", workers have waited for a bridge only for one window. */
+    /* Without the line "boot", as an earlier release has left it out when it was stopped, workers
+     * have waited for a bridge only for one window. */
     const uint64_t waited_s = strncmp(last->text, "boot ", sizeof "boot " - 1) == 0 ? GONE_S : 0;
 
     if (!is_dated_single_host) {

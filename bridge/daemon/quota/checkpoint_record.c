@@ -52,7 +52,7 @@ static void write_lost_state_lines(const struct control_assumed *assumed, FILE *
 static void write_time_lines(const struct daemon *daemon, uint64_t now, FILE *out) {
     const struct checkpoint *checkpoint = &daemon->checkpoint;
 
-    if (checkpoint->boot[0] != '\0' && !checkpoint->released) {
+    if (checkpoint->boot[0] != '\0') {
         (void)fprintf(out, "%s%" PRIu64 "\n", checkpoint->boot, now);
     }
     (void)fprintf(out, "clock %" PRIu64 " %" PRIu64 "\n%s%s", now, checkpoint_segment_id(daemon),

@@ -160,9 +160,8 @@ static bool host_shuts_down(void) {
     return sigpending(&pending) == 0 && sigismember(&pending, SIGPWR) == 1;
 }
 
-/* The workers of a single host go on one window after its bridge was stopped. The file then says
- * nothing about any window that is shorter than its age, so a host that was off for that long would
- * have to wait for a window after its boot. At a shutdown, they therefore get nothing more. */
+/* Workers keep a little of their advance for the time of a restart, and none at a shutdown. After
+ * that, their mail under quotas waits for the next bridge, because nothing else could record it. */
 void checkpoint_write_final(struct daemon *daemon) {
     struct checkpoint *checkpoint = &daemon->checkpoint;
 
@@ -175,7 +174,7 @@ void checkpoint_write_final(struct daemon *daemon) {
     checkpoint_allow_use_of_unstored_quotas(daemon);
 
     const bool is_shutdown = host_shuts_down();
-    checkpoint->released = !daemon->conf->clustered && !is_shutdown;
+    checkpoint->is_single_stop = !daemon->conf->clustered && !is_shutdown;
     struct closing closing = {
         .control = daemon->control,
         .workers_go_on = !is_shutdown && !no_worker_runs(daemon),
@@ -186,7 +185,5 @@ void checkpoint_write_final(struct daemon *daemon) {
 
     if (!checkpoint_write_all_counters_now(daemon)) {
         note_checkpoint_failure(daemon);
-    } else if (checkpoint->released) {
-        control_note_checkpoint_written(daemon->control, control_now(), KNOWN_WINDOWS_UNCHANGED);
     }
 }

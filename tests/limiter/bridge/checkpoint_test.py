@@ -107,7 +107,7 @@ class Checkpoint(unittest.TestCase):
                 self.assertEqual(in_use(node), counted)
 
     @unittest.skipIf(os.environ.get("SLOTSHARE_SANITIZE"), "a sanitizer must be the first preloaded library")
-    def test_mail_goes_on_one_window_after_a_stop_but_not_after_a_shutdown(self):
+    def test_no_mail_leaves_unrecorded_after_a_stop_or_a_shutdown(self):
         for rate, seconds, shutdown in ("16/900", 900, False), ("16/1h", 3600, False), ("16/1d", 86400, False), ("16/1d", 86400, True):
             with self.subTest(rate=rate, shutdown=shutdown), time_lapse() as skip, Cluster(start=False, count=1) as cluster:
                 node = single(cluster, limit(rate))
@@ -117,11 +117,10 @@ class Checkpoint(unittest.TestCase):
                 self.assertEqual(node.kill(signal.SIGTERM), 0)
                 self.assertEqual(finish(send(node, 15, 0))[0], FULL)  # a boot would forget them
                 skip(seconds * 1.1)
-                self.assertEqual(finish(send(node, 16, 0))[0], FULL if shutdown else 0)
-                self.assertEqual(finish(send(node, 1, 0))[0], FULL)
+                self.assertEqual(finish(send(node, 16, 0))[0], FULL)
                 node.reboot()
                 node.start(found=False)
-                self.assertEqual(finish(send(node, 16 if shutdown else 1, PATIENCE if shutdown else 1))[0], 0 if shutdown else FULL)
+                self.assertEqual(finish(send(node, 16 if shutdown else 10)), (0, ""))  # a stop leaves workers a few
 
     @unittest.skipIf(os.environ.get("SLOTSHARE_SANITIZE"), "a sanitizer must be the first preloaded library")
     def test_mail_goes_on_after_a_suspend_within_a_write(self):
