@@ -71,6 +71,11 @@ static const struct option_row option_rows[] = {
              "have started with the same file. Only on one host: two that are\n"
              "founded with different files can exceed limits. On a single host: it\n"
              "has sent nothing yet, so rate limits need not wait"},
+    {.kind = OPTION_FLAG,
+     .name = "restore",
+     .offset = AT(options.only_restores),
+     .help = "on a single host, put the stored pauses, overrides and drain in force,\n"
+             "and exit. Run this early in a boot, before any program can send"},
     {.letter = 'l',
      .kind = OPTION_TEXT,
      .name = "log-level",
@@ -105,17 +110,17 @@ static const struct command command = {
         "error or to syslog.\n"
         "\n"
         "On a single host, it stores the usage of rate limits with a window of more than a minute\n"
-        "and the history, and serves the status page. All other limits also hold without it.\n"
+        "and what operators have set, and serves the status page. Other limits hold without it.\n"
         "\n"
         "SIGTERM, SIGINT: hand back unused shares and exit.\n"
         "SIGHUP: read FILE and the certificates again, and propose the file to the other members.\n"
         "'slotshare reload' does the same and prints the result.\n"
-        "SIGPWR, before SIGTERM: the host shuts down. The workers of a single host then do not go\n"
-        "on without the bridge, so the stored usage stays valid while the host is off.\n"
+        "SIGPWR, before SIGTERM: the host shuts down, so the stored usage has no margin for\n"
+        "workers that go on sending.\n"
         "SIGUSR1, SIGUSR2: ignored.\n"
         "\n"
-        "If FILE has errors, the bridge starts with the text that was loaded last,\n"
-        "and reports that as a problem.\n"
+        "If FILE has errors, or a reload would refuse it, the bridge starts with the text that\n"
+        "was loaded last, and reports that as a problem.\n"
         "\n"
         "If this host's address, its name or port, or the time of its certificate is not "
         "available\n"
@@ -215,6 +220,11 @@ static int run_bridge(struct program *program) {
     conf_errors_free(&errors);
     if (open_result != 0) {
         return open_result == DAEMON_MISCONFIGURED ? EX_CONFIG : EXIT_START;
+    }
+
+    if (program->options.only_restores) {
+        daemon_close(daemon);
+        return 0;
     }
 
     const int watchdog_error =

@@ -5,6 +5,7 @@
  *
  * On a single host, an operator can also override limits and drain the node without editing the
  * file. These runtime changes are part of the rule set, so they last as long as the segment.
+ * The bridge stores them for the next one.
  *
  * A single host has no daemon that could end an override on time, so overrides expire lazily. What
  * an override allows above the configured limit is treated like a leased share in a cluster: the
@@ -41,6 +42,17 @@ int reload_publish_pending_rules(const struct segment *segment, uint32_t owner,
  * @return SLOTSHARE_OK, SLOTSHARE_ESYSTEM. */
 int reload_set_ceiling_rules(slotshare *handle, uint32_t owner, const void *rules, size_t size,
                              const struct error_text *error);
+
+/** On a single host, add the overrides and the drain of an earlier segment to the runtime changes.
+ * @param entries  their `ms` is their end on clock_boot()
+ * @return as slotshare_override_set() */
+int reload_restore_changes(slotshare *handle, const struct conf_changes *entries,
+                           const struct error_text *error);
+
+/** On a single host, put the last good configuration in force, without the checks of a reload.
+ * @param conf  is freed, and set to NULL
+ * @return as slotshare_reload() */
+int reload_restore_config(slotshare *handle, struct conf **conf, const struct error_text *error);
 
 /** Remove the overrides that have ended from a private copy of the runtime changes. */
 void reload_drop_expired_overrides(struct conf_changes *changes);

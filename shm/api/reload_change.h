@@ -14,9 +14,9 @@ struct change {
     struct conf *conf; /* free it with conf_free() */
 
     /* The arguments and results of the individual edits. */
-    struct conf_override override;     /* the one to set or clear; scope 0: all */
-    const struct conf_changes *pauses; /* for edit_change_pauses() */
-    bool drained;                      /* for edit_set_drained() */
+    struct conf_override override;      /* the one to set or clear; scope 0: all */
+    const struct conf_changes *entries; /* for edit_change_pauses() and edit_restore_changes() */
+    bool drained;                       /* for edit_set_drained() */
     /* The configuration that is not in `conf`: first the file's, and after edit_replace_config()
      * the replaced one. reload_from_file() frees it. */
     struct conf *spare;

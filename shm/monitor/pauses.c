@@ -45,6 +45,13 @@ json_t *pauses_read(slotshare *handle) {
     return pauses;
 }
 
+bool pauses_have_room(const json_t *pauses, const struct pause_name *name) {
+    const bool is_of_one_sender = name->kind == PAUSE_FROM && strstr(name->value, "*@") == NULL;
+    const size_t max = is_of_one_sender ? PAUSES_MAX : 2 * PAUSES_MAX;
+
+    return name->kind == PAUSE_ALL || json_array_size(pauses) < max;
+}
+
 bool pause_has_end(int64_t until) {
     enum { SHOWN_DAYS = 300 };
     return until < time(NULL) + (int64_t)SHOWN_DAYS * DAY_S;

@@ -18,6 +18,10 @@ json_t *pauses_read(slotshare *handle);
 /** Return the element of this pause; NULL: there is none. The array need not be trusted. */
 const json_t *pauses_find(const json_t *pauses, const struct pause_name *name);
 
+/** Return whether another pause can be set. When PAUSES_MAX are in force, there is as much room
+ * again for the wider ones that can replace those of single senders, and always for all mail. */
+bool pauses_have_room(const json_t *pauses, const struct pause_name *name);
+
 /** Return whether the end of a pause is near enough to be shown. One without --for lasts a year. */
 bool pause_has_end(int64_t until);
 

@@ -27,10 +27,10 @@ struct stops {
 void stops_read(const struct bridge_client *client, struct stops *out);
 void stops_free(struct stops *stops);
 
-/** Remove the pauses and stops that are still in force. */
+/** Remove the stops that are still in force. */
 void stops_drop_lasting(const struct bridge_client *client, struct stops *stops);
 
-/** Print each pause and each stop on a line that begins with `before`. */
+/** Print each stop on a line that begins with `before`. */
 void stops_print(const struct stops *stops, const char *before);
 
 /** Print one line "STOPPED" for the drain and the stops. Scripts keep their "OK" beside the stop of
@@ -42,11 +42,6 @@ bool stops_print_summary(FILE *out, const struct stops *stops);
  * does not hold. @return false: there is none */
 bool stops_print_servers_that_are_off(FILE *out, const char *before,
                                       const struct snapshot *snapshot);
-
-/** Warn of each stop that has no effect under another configuration, and say what holds its mail.
- * @param is_loaded  false: that configuration is only tried */
-void stops_warn_of_ended(const struct bridge_client *client, const struct stops *stops,
-                         const struct conf *conf, bool is_loaded);
 
 /** Print `slotshare pause` with this option as an indented line. */
 void stops_print_pause_command(FILE *out, const struct bridge_client *client, const char *option,

@@ -26,6 +26,7 @@
 #include "bridge/daemon/driver/core_actions.h"
 #include "bridge/daemon/driver/override_list.h"
 #include "bridge/daemon/overrides/operator_requests.h"
+#include "bridge/daemon/overrides/pause_store.h"
 #include "bridge/daemon/status/publish.h"
 #include "shm/monitor/bridge_reply.h"
 
@@ -236,9 +237,13 @@ static void answer_audit_log_query(struct daemon *daemon, const json_t *request,
 }
 
 /* Name the user of a command that has changed the segment directly, for the audit log: {"kind",
- * "of", "user", "reason"}, as in struct attribution. */
+ * "of", "user", "reason"}, as in struct attribution. The reply comes after the change is on the
+ * disk. */
 static void answer_sign(struct daemon *daemon, const json_t *request, json_t *reply) {
     (void)reply;
+    if (daemon->serving) {
+        daemon_pauses_store(daemon);
+    }
     daemon_audit_record_change_author(daemon,
                                       &(struct attribution){.kind = field_text(request, "kind"),
                                                             .of = field_text(request, "of"),

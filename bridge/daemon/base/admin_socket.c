@@ -21,14 +21,19 @@
 #include <sys/un.h>
 #include <unistd.h>
 
+#include "base/macros.h"
 #include "shm/util/text.h"
 
-enum { SOCKET_UMASK = 0117 }; /* gives mode 0660 */
+enum {
+    SOCKET_UMASK = 0117, /* gives mode 0660 */
+    FIRST_CAPACITY = ADMIN_REQUEST_MAX / 1024,
+};
 
 struct client {
     int fd;              /* its socket; -1: none */
     size_t request_size; /* bytes that were read so far */
-    char request[ADMIN_REQUEST_MAX];
+    size_t request_capacity;
+    char *request;
     char *reply; /* NULL: the request is not complete */
     size_t reply_size;
     size_t written; /* bytes of the reply that were sent so far */
@@ -142,8 +147,8 @@ json_t *admin_parse_request(const char *line, size_t size, const char **command,
 static void disconnect_client(struct client *client) {
     close(client->fd);
     free(client->reply);
-    client->reply = NULL;
-    client->fd = -1;
+    free(client->request);
+    *client = (struct client){.fd = -1};
 }
 
 /* Each new client replaces the one that came ADMIN_CLIENTS_MAX before it. */
@@ -159,21 +164,35 @@ static void accept_clients(struct admin *admin) {
 
         disconnect_client(client);
         client->fd = fd;
-        client->request_size = 0;
         if (watch_socket(admin, fd, client) != 0) {
             disconnect_client(client);
         }
     }
 }
 
+/* Read further bytes of a request, into a buffer that doubles when it is full.
+ * @return as read() */
+static ssize_t read_more(struct client *client) {
+    if (client->request_size == client->request_capacity) {
+        const size_t capacity = MAX(2 * client->request_capacity, FIRST_CAPACITY);
+        char *grown = realloc(client->request, capacity);
+        if (grown == NULL) {
+            return -1;
+        }
+        client->request = grown;
+        client->request_capacity = capacity;
+    }
+    return read(client->fd, client->request + client->request_size,
+                client->request_capacity - client->request_size);
+}
+
 /* Read what the client has sent, and disconnect it after an error or the end of its input.
- * @return true: there is a request to answer. If request_size is the size of the whole buffer,
- * the request was too long. */
+ * @return true: there is a request to answer. If request_size is ADMIN_REQUEST_MAX, the request
+ * was too long. */
 static bool read_request(struct client *client) {
     ssize_t received;
 
-    while ((received = read(client->fd, client->request + client->request_size,
-                            sizeof client->request - client->request_size)) > 0) {
+    while ((received = read_more(client)) > 0) {
         const char *newline =
             memchr(client->request + client->request_size, '\n', (size_t)received);
         if (newline != NULL) {
@@ -182,7 +201,7 @@ static bool read_request(struct client *client) {
         }
 
         client->request_size += (size_t)received;
-        if (client->request_size == sizeof client->request) {
+        if (client->request_size == ADMIN_REQUEST_MAX) {
             return true;
         }
     }
@@ -227,7 +246,7 @@ bool admin_receive(struct admin *admin, json_t **request, const char **command) 
     } else if (read_request(client)) {
         const char *why = "the request is too long";
         admin->answering = client;
-        if (client->request_size < sizeof client->request) {
+        if (client->request_size < ADMIN_REQUEST_MAX) {
             *request = admin_parse_request(client->request, client->request_size, command, &why);
         }
         if (*request == NULL) {

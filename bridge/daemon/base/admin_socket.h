@@ -18,7 +18,8 @@
 
 enum {
     ADMIN_VERSION = 1,
-    ADMIN_REQUEST_MAX = 16384, /**< bytes; more is refused */
+    /** Bytes; more is refused. A pause can list as many names as there can be overrides. */
+    ADMIN_REQUEST_MAX = 4 * 1024 * 1024,
     ADMIN_CLIENTS_MAX = 16,
 };
 

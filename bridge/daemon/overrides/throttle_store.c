@@ -5,8 +5,8 @@
  *
  * The text of the file is in the format of the runtime changes, with the time that each throttle
  * has left. Of the two numbers in the head of a state file, `epoch` is the wall-clock time of the
- * write, from which the downtime is computed. `digest` is the number of the segment, which shows
- * whether the file is from before the present one.
+ * write, from which the downtime is computed. `segment_id` shows whether the file is from before
+ * the present one.
  */
 #include "bridge/daemon/overrides/throttle_store.h"
 
@@ -78,8 +78,23 @@ static bool parse_stored_throttles(const struct daemon *daemon, int loaded,
         return false;
     }
 
-    const bool is_of_earlier_segment = loaded > 0 && saved->digest != checkpoint_segment_id(daemon);
+    const bool is_of_earlier_segment =
+        loaded > 0 && saved->segment_id != checkpoint_segment_id(daemon);
     return !is_of_earlier_segment || conf_changes_parse(saved->text, saved->size, out) == 0;
+}
+
+void daemon_throttles_peek(const struct daemon *daemon, struct conf_changes *out) {
+    struct state_saved saved = {0};
+    struct conf_changes list = {0};
+
+    if (state_load(daemon->state, STATE_THROTTLES, &saved, NULL, 0) == STATE_LOAD_OK &&
+        conf_changes_parse(saved.text, saved.size, &list) == 0) {
+        for (uint32_t i = 0; i < list.overrides; i++) {
+            (void)conf_override_put(out, &list.override[i]);
+        }
+    }
+    conf_changes_free(&list);
+    free(saved.whole);
 }
 
 void daemon_throttles_restore(struct daemon *daemon) {

@@ -11,6 +11,7 @@
 #include <string.h>
 
 #include "bridge/daemon/base/members.h"
+#include "bridge/daemon/overrides/pause_store.h"
 #include "bridge/daemon/status/health_cluster.h"
 #include "bridge/daemon/status/health_local.h"
 #include "bridge/daemon/status/health_reports.h"
@@ -114,6 +115,7 @@ void status_publish(struct daemon *daemon) {
 
     status_refresh(daemon);
     health_check_local(daemon, &problems);
+    daemon_pauses_add_problems(daemon, &problems);
     set_problem_start_times(&problems, &status->local);
     problem_list_copy(&status->local, &problems);
 

@@ -40,6 +40,7 @@ static const struct {
     {"quota-assumed", NULL, PROBLEM_MAIL_OF_QUOTAS},
     {"state-in-memory", NULL, PROBLEM_MAIL_OF_QUOTAS},
     {"state", "quotas", PROBLEM_MAIL_OF_QUOTAS},
+    {"state", "pauses", PROBLEM_MAIL_NONE},
     {PROBLEM_PAUSE, NULL, PROBLEM_MAIL_NONE}, /* `explain` reads the pauses themselves */
     {PROBLEM_RECORD, NULL, PROBLEM_MAIL_NONE},
     {"more", NULL, PROBLEM_MAIL_NONE},

@@ -18,9 +18,10 @@ class Maintenance(unittest.TestCase):
         with Cluster(section.format("relay")) as cluster:
             node = cluster.nodes[1]
             self.assertEqual(finish(send(node, 250)), (0, ""))
-            for each in cluster.nodes:
-                each.reload(cluster.config_of(each, section.format("provider")))
-            wait_for("the commit", lambda: all(each.status()["epoch"] == 2 for each in cluster.nodes))
+            for epoch, limits in (2, section.format("relay") + section.format("provider")), (3, section.format("provider")):
+                for each in cluster.nodes:
+                    each.reload(cluster.config_of(each, limits))
+                wait_for("the commit", lambda epoch=epoch: all(each.status()["epoch"] == epoch for each in cluster.nodes))
             node.kill(signal.SIGTERM)
             node.start()
             self.assertEqual(finish(send(node, 250)), (0, ""))  # more than its base share

@@ -133,12 +133,28 @@ class Pauses(unittest.TestCase):
         wait_for("the later end", lambda: all(json.loads(node.ask("override", "list", "--json")[1])["pauses"][0]["until"] == until
                                               for node in self.nodes))
 
-    def test_clear_all_names_it(self):
-        first, second, _ = self.nodes
+    def test_clear_all_leaves_it(self):
+        first, second, third = self.nodes
         gaps(first, "pause", "--from", BOB)
         wait_for("a coordinator", self.cluster.coordinator)
-        self.assertIn(f"this ends the pause --from {BOB}", second.ask("override", "clear", "--all", "--wait", "120")[1])
-        wait_for("mail leaves", lambda: all(map(leaves, self.nodes)))
+        self.assertEqual(second.ask("override", "set", "0", "--domain", "a.example", "--for", "1d", "--wait", "120")[0], 0)
+        self.assertIn(f"PAUSED: --from {BOB}", second.ask("override", "clear", "--all", "--wait", "120")[1])
+        wait_for("other mail leaves", lambda: all(leaves(node, "eve") for node in self.nodes))
+        self.expect(True)
+
+        third.stop()
+        gaps(third, "pause", "--from", "carol")
+        third.ask("override", "clear", "--all")
+        self.assertFalse(leaves(third, "carol"))
+
+    def test_a_limit_with_many_names(self):
+        first, second, _ = self.nodes
+        partners = '[limit "partners"]\nconnections = 5\n' + "".join(f"domains = d{i}.example\n" for i in range(500))
+        first.write_config(self.cluster.config_of(first, Cluster.LIMITS + partners))
+        self.assertEqual(first.ask("reload", "--all", "--wait", "120")[0], 0)
+        for verb in "pause", "resume":
+            self.assertEqual(gaps(second, verb, "--to", "partners"), {})
+            self.assertEqual([leaves(node, domain="d499.example") for node in self.nodes], [verb == "resume"] * 3)
 
     def test_a_state_file_that_cannot_be_written(self):
         first, second, _ = self.nodes

@@ -328,7 +328,7 @@ class Limits(Case):
             a.ask("reload", "--wait", "0")  # its own file, which has not changed
             self.assertIn("12 -> 4", a.ask("status")[1])
 
-    def test_a_rename_says_what_it_costs(self):
+    def test_the_rename_of_a_quota_is_refused(self):
         quota = '[limit "%s"]\nhosts = a.example\ncluster_outbound_throttle_messages = 500/1d\n'
         with Cluster(count=1, start=False) as cluster:
             node = cluster.nodes[0]
@@ -336,7 +336,7 @@ class Limits(Case):
             node.start()
             cluster.wait_sessions([cluster.worker(0)])
             self.write([node], limit(12) + quota % "new")
-            self.assertIn("a renamed rate limit starts from 0", node.ask("reload", "--dry-run")[1])
+            self.assertIn("would count from 0", node.ask("reload", "--dry-run")[2])
 
     def test_settings_that_need_a_restart(self):
         with Cluster(count=1) as cluster:
@@ -754,7 +754,7 @@ class Admin(Case):
                 answer = self.ask(node, line + b"\n")
                 self.assertFalse(answer["ok"])
                 self.assertTrue(answer["errors"])
-            self.assertIn("too long", self.ask(node, b"x" * 16384)["errors"][0])
+            self.assertIn("too long", self.ask(node, b"x" * (4 << 20))["errors"][0])
             # Clients that send without an end, are silent, ask and disconnect, or disconnect at
             # once.
             self.connect(node).sendall(b'{"slotshare": 1, "com')

@@ -1,0 +1,207 @@
+/* SPDX-License-Identifier: MIT */
+/* Find the quotas and overrides that an edit would forget: see continuity.h. */
+#include "conf/check/continuity.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+#include <time.h>
+
+#include "conf/base/parser.h"
+#include "conf/base/value.h"
+#include "conf/overrides/pause.h"
+
+/* ---- quotas ---- */
+
+/* A limit, with the configuration that has the names which it lists. */
+struct quota {
+    const struct conf *conf;
+    const struct conf_limit *limit;
+};
+
+/* Return whether the file sets a quota under which mail can leave. Overrides, hours and warm_up
+ * change only the number of the moment. */
+static bool is_quota(const struct conf_limit *limit) {
+    if (limit->seconds <= CONF_SECONDS_STORED || limit->line == 0) {
+        return false;
+    }
+
+    const int32_t in_file = limit->overridden ? limit->base : limit->limit;
+    return in_file > 0 || limit->hours != 0 || conf_has_warm_up(&limit->warm_up);
+}
+
+/* Return whether `other` covers any of the names that `quota` has for a part. */
+static bool covers_a_name_of(struct quota other, struct quota quota, int part) {
+    const char *in_header = section_name(quota.limit, part);
+    if (*in_header != '\0') {
+        return section_matches_name(other.conf, other.limit, part, in_header);
+    }
+
+    for (uint32_t i = 0; i < quota.limit->selectors; i++) {
+        const struct conf_selector *listed = &quota.conf->selector[quota.limit->selector + i];
+        if ((listed->part & section_listed[part].names) != 0 &&
+            section_matches_name(other.conf, other.limit, part, listed->name)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static bool covers_any_name(struct quota quota, int part) {
+    return section_matches_name(quota.conf, quota.limit, part, /* name = */ NULL);
+}
+
+/* Only DNS knows the hosts of a domain, so a quota of hosts can share mail with any of domains. */
+static bool can_count_same_mail(struct quota a, struct quota b) {
+    if (conf_counts_messages(a.limit->option) != conf_counts_messages(b.limit->option)) {
+        return false;
+    }
+
+    for (int part = 0; part < PART_COUNT; part++) {
+        if (!covers_any_name(a, part) && !covers_any_name(b, part) &&
+            !covers_a_name_of(a, b, part) && !covers_a_name_of(b, a, part)) {
+            return false;
+        }
+    }
+    return true;
+}
+
+/* Return whether this is an enforced quota whose counters the other configuration lacks, or uses
+ * for quite other mail. */
+static bool is_quota_of_one_side(struct quota quota, const struct conf *other) {
+    const struct conf_limit *limit = quota.limit;
+    if (!is_quota(limit) || limit->observed) {
+        return false;
+    }
+
+    const struct conf_limit *same = section_find(other, other->limits, limit);
+    if (same == NULL || same->seconds <= CONF_SECONDS_STORED) {
+        return true;
+    }
+    if (same->parts != limit->parts || same->each != limit->each) {
+        return true; /* with another count_per, the counters have other names */
+    }
+    return !can_count_same_mail(quota, (struct quota){other, same});
+}
+
+static void describe_restart(const struct conf_limit *ended, const struct conf_limit *begun,
+                             char why[CONF_FORGETS_TEXT]) {
+    char old_section[CONF_SECTION_TEXT];
+    char new_section[CONF_SECTION_TEXT];
+
+    (void)snprintf(why, CONF_FORGETS_TEXT,
+                   "the quota of %s would count from 0, and forget the mail under the present %s: "
+                   "nothing is loaded. Add the new quota as a further [limit], and reload. Remove "
+                   "the old one after its period (%s), or at once to count from 0",
+                   conf_format_section_and_option(begun, new_section),
+                   conf_format_section_and_option(ended, old_section),
+                   value_format_window(ended->seconds).text);
+}
+
+/* Look for a quota that ends, and for one that begins with some of the same mail. */
+static bool would_restart_quota(const struct conf *current, const struct conf *next,
+                                char why[CONF_FORGETS_TEXT]) {
+    size_t *begun = calloc(next->limits + 1, sizeof *begun); /* indexes in next->limit */
+    size_t begun_count = 0;
+
+    if (begun == NULL) {
+        (void)snprintf(why, CONF_FORGETS_TEXT, "no memory to compare it with the limits in force");
+        return true;
+    }
+    for (size_t i = 0; i < next->limits; i++) {
+        if (is_quota_of_one_side((struct quota){next, &next->limit[i]}, current)) {
+            begun[begun_count++] = i;
+        }
+    }
+
+    for (size_t i = 0; i < current->limits; i++) {
+        const struct quota ended = {current, &current->limit[i]};
+        if (!is_quota_of_one_side(ended, next)) {
+            continue;
+        }
+        for (size_t k = 0; k < begun_count; k++) {
+            const struct quota successor = {next, &next->limit[begun[k]]};
+            if (can_count_same_mail(ended, successor)) {
+                describe_restart(ended.limit, successor.limit, why);
+                free(begun);
+                return true;
+            }
+        }
+    }
+
+    free(begun);
+    return false;
+}
+
+/* ---- overrides ---- */
+
+bool conf_override_has_effect(const struct conf_override *override, const struct conf *conf,
+                              const struct ruleset *rules) {
+    struct ruleset_match match;
+
+    if (override->counter[0] != '\0') {
+        return ruleset_resolve_counter(rules, override->counter, &match) == SLOTSHARE_OK &&
+               match.limit >= 0;
+    }
+    return conf_why_override_is_ineffective(conf, override) == NULL;
+}
+
+/* A wrong clock only makes this refuse a file in vain, or end an override as it would at a boot. */
+static bool is_live_override_of_operator(const struct conf_override *override) {
+    return !override->over && override->until > (uint64_t)time(NULL) &&
+           !conf_override_is_back_off(override) && !conf_override_is_pause(override);
+}
+
+static void describe_end(const struct conf_override *override, const struct conf *next,
+                         char why[CONF_FORGETS_TEXT]) {
+    char target[CONF_SECTION_TEXT];
+    const char *cause = override->counter[0] != '\0'
+                            ? "the configuration has no such counter"
+                            : conf_why_override_is_ineffective(next, override);
+
+    (void)snprintf(
+        why, CONF_FORGETS_TEXT,
+        "would end the override of %s (%s): nothing is loaded. First end it with "
+        "'slotshare override clear'. 'slotshare pause' holds mail whatever the file says",
+        conf_override_format_target(override, target), cause);
+}
+
+static bool would_end_override(const struct conf *current, const struct conf *next,
+                               const struct conf_changes *overrides, char why[CONF_FORGETS_TEXT]) {
+    struct ruleset before = {.size = 0};
+    struct ruleset after = {.size = 0};
+    void *before_block = NULL;
+    void *after_block = NULL;
+    bool would_end = false;
+
+    if (overrides->overrides == 0) {
+        return false;
+    }
+    if (ruleset_compile(current, &before_block, &before.size) != 0 ||
+        ruleset_compile(next, &after_block, &after.size) != 0) {
+        (void)snprintf(why, CONF_FORGETS_TEXT, "no memory to compare it with the limits in force");
+        would_end = true;
+    }
+    before.base = before_block;
+    after.base = after_block;
+
+    for (uint32_t i = 0; !would_end && i < overrides->overrides; i++) {
+        const struct conf_override *override = &overrides->override[i];
+
+        would_end = is_live_override_of_operator(override) &&
+                    conf_override_has_effect(override, current, &before) &&
+                    !conf_override_has_effect(override, next, &after);
+        if (would_end) {
+            describe_end(override, next, why);
+        }
+    }
+
+    free(before_block);
+    free(after_block);
+    return would_end;
+}
+
+bool conf_edit_would_forget(const struct conf *current, const struct conf *next,
+                            const struct conf_changes *overrides, char why[CONF_FORGETS_TEXT]) {
+    return would_restart_quota(current, next, why) ||
+           would_end_override(current, next, overrides, why);
+}
