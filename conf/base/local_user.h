@@ -20,10 +20,7 @@
 #include <stdbool.h>
 #include <string.h>
 
-#include <slotshare/slotshare.h>
-
-#define USER_PREFIX "uid:"
-#define USER_OF_HOST "/host:" /**< between the number and the address of another host */
+#include "conf/base/sender.h"
 
 static inline bool sender_is_local_user(const char *sender) {
     return strncmp(sender, USER_PREFIX, strlen(USER_PREFIX)) == 0;

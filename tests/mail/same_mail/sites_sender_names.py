@@ -80,7 +80,7 @@ def pause_of_an_address(t):
     t.finish()
     if t.with_slotshare:
         counted = {name.partition("/")[0]: count for name, count in counted_senders(t).items()}
-        t.require(counted == {"shop": 8, "uid:33": 2}, f"counted {counted}")
+        t.require(counted == {"shop": 8, "uid:www-data": 2}, f"counted {counted}")
 
 
 @site(*EXIM)
