@@ -3,6 +3,7 @@
 # Labels: quick
 """The decisions of slotshare-socket about Exim's deliveries. One process is both the parent and the transport of one.
 tests/mail/same_mail has the real Exim."""
+import errno
 import glob
 import json
 import multiprocessing
@@ -186,29 +187,54 @@ class EximTest(Case):
                     self.ask(event, HOST, f"queued={age_s}", message)
                 self.assertEqual(self.pattern(), pattern, message)
 
-    def is_failure_excused(self, text):
+    def is_failure_excused(self, words="", session=("smtp:connect",)):
         with multiprocessing.get_context("fork").Pool(1) as self.delivery:
-            for event in "routed", "host", "tcp:connect", "tcp:close", "msg:host:defer":
-                self.ask(event, HOST, f"data={text}")
+            for event in "routed", "host", "tcp:connect", *session, "tcp:close":
+                self.ask(event, HOST)
+            self.ask("msg:host:defer", HOST, words)
             return self.pattern() != ""
 
-    def test_only_a_few_failed_logins_after_a_delivery_are_excused(self):
-        for text in ("-42:authentication required but authentication attempt(s) failed",
-                     "0:SMTP error from remote mail server after AUTH PLAIN ****: 454 4.7.0 Log in later"):
-            self.assertFalse(self.is_failure_excused(text), text)
-            self.begin_delivery()
-            self.ask("msg:delivery", HOST)
-            self.assertEqual([self.is_failure_excused(text) for _ in range(4)], [True, True, True, False], text)
+    def note_delivery(self):
+        self.begin_delivery()
+        self.ask("msg:delivery", HOST)
 
-    def test_an_unreachable_address_does_not_excuse_a_failed_login_at_the_next(self):
+    def test_only_a_few_failed_sessions_are_excused_whatever_their_text(self):
+        self.assertEqual([self.is_failure_excused() for _ in range(2)], [True, False])
+        for words, session in ("data=after ****: 454 4.7.0 Log in later", ["smtp:connect"]), ("tls errno=-18", []):
+            self.note_delivery()
+            self.assertEqual([self.is_failure_excused(words, session) for _ in range(4)], [True, True, True, False], words)
+
+    def test_sessions_that_end_together_count_as_one(self):
+        deliveries = [multiprocessing.get_context("fork").Pool(1) for _ in range(5)]
+        for number, self.delivery in enumerate(deliveries):
+            self.addCleanup(self.delivery.terminate)
+            for event in "routed", "host", "tcp:connect", "smtp:connect":
+                self.assertRegex(self.ask(event, "free.example", message=number), "^ok")
+        time.sleep(0.01)  # the service's clock counts milliseconds
+        for number, self.delivery in enumerate(deliveries):
+            for event in "tcp:close", "msg:host:defer":
+                self.ask(event, "free.example", message=number)
+            self.assertEqual(self.pattern(), "*@free.example : ", number)
+
+    def test_an_unreachable_address_does_not_excuse_a_failed_session_at_the_next(self):
+        self.is_failure_excused()
+        self.begin_delivery()
         self.ask("routed", HOST)
-        for address, text in ("2001:db8::25", "101:Network is unreachable"), ("192.0.2.1", "-42:authentication required but it failed"):
-            for event in "host", "tcp:connect", "tcp:close", "msg:host:defer":
-                self.ask(event, HOST, f"address={address} data={text}")
+        for address, session in ("2001:db8::25", []), ("192.0.2.1", ["smtp:connect"]):
+            for event in "host", "tcp:connect", *session, "tcp:close", "msg:host:defer":
+                self.ask(event, HOST, f"address={address}")
         self.assertEqual(self.pattern(), "")
 
-    def test_a_limit_of_connections_is_no_failed_login(self):
-        self.assertTrue(self.is_failure_excused(f"0:SMTP error from remote mail server after AUTH PLAIN ****: {CROWDED}"))
+    def test_a_limit_of_connections_or_a_deferred_recipient_is_no_failed_login(self):
+        for _ in range(2):
+            self.assertTrue(self.is_failure_excused(session=("smtp:connect", "msg:rcpt:host:defer")))
+        for _ in range(2):
+            self.assertTrue(self.is_failure_excused(f"data=after AUTH PLAIN ****: {CROWDED}"))
+
+    def test_a_time_out_is_excused_only_after_a_delivery(self):
+        self.assertFalse(self.is_failure_excused(f"errno={errno.ETIMEDOUT}", session=()))
+        self.note_delivery()
+        self.assertTrue(self.is_failure_excused(f"errno={errno.ETIMEDOUT}", session=()))
 
     def test_a_stopping_service_lets_a_new_client_write(self):
         with socket.socket(socket.AF_UNIX) as client:

@@ -4,6 +4,7 @@
 OTHER_BUILD=DIRECTORY takes the second member and the other senders from another release."""
 import concurrent.futures
 import contextlib
+import errno
 import multiprocessing
 import os
 import re
@@ -288,13 +289,13 @@ class LongTimeTest(ServiceCase):
             self.skip(31)
             self.assertRegex(answer.result(), "^ok")
 
-    def is_excused(self, hangs_s=0, meanwhile=(), text="Connection refused"):
+    def is_excused(self, hangs_s=0, meanwhile=(), error=errno.ECONNREFUSED):
         with self.process(uuid.uuid4().hex) as exim:
             exim("routed", "host", "tcp:connect")
             self.skip(hangs_s)
             for event in meanwhile:
                 request(self.socket, f"exim message=other host=mx.example address=192.0.2.1 event={event}")
-            exim(f"msg:host:defer data={text}")
+            exim(f"msg:host:defer errno={error}")
             return exim("pattern") != ""
 
     def test_only_a_short_outage_is_excused(self):
@@ -304,9 +305,9 @@ class LongTimeTest(ServiceCase):
         self.assertTrue(self.is_excused(meanwhile=["msg:delivery"]))
 
     def test_a_host_that_hangs_is_excused_only_if_it_takes_other_mail(self):
-        self.assertFalse(self.is_excused(hangs_s=10, text="Connection timed out"))
-        self.assertTrue(self.is_excused(hangs_s=300, meanwhile=["msg:delivery"], text="Connection timed out"))
-        self.assertFalse(self.is_excused(hangs_s=300, text=f"{CLOSED} initial connection"))
+        self.assertFalse(self.is_excused(hangs_s=10, error=errno.ETIMEDOUT))
+        self.assertTrue(self.is_excused(hangs_s=300, meanwhile=["msg:delivery"], error=errno.ETIMEDOUT))
+        self.assertFalse(self.is_excused(hangs_s=300, error=errno.ECONNRESET))
 
 
 class StagedTest(RefundCase):

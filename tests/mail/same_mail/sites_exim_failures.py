@@ -167,6 +167,20 @@ def first_connection_after_a_pause_fails(t):
     finish(t)
 
 
+@site(*EXIM)
+def relay_refuses_the_login(t):
+    """Relays lock an account after some failed logins. Alone, Exim tries once, and then waits for its retry time."""
+    relay = t.receiver("relay.example", passwords={"shop": "secret"}, refuse_login="454 4.7.0 Log in later")
+    t.limit(host=relay.name, connections=3)
+    t.start(relay=f"{relay.name}:25", files={"passwd.client": "*:shop:secret\n"}, queue_runs=False)
+    for _ in range(6):
+        deliver(t)
+        time.sleep(1)
+    t.require(0 < len(relay.peers) <= 2, f"the relay has refused {len(relay.peers)} logins")
+    relay.refuse_login = ""
+    t.finish(flush=True)
+
+
 def outlast_short_outage(t, receiver):
     """Send mail to an address that is down. After a short outage, one more error must be its last attempt."""
     deliver(t)

@@ -82,8 +82,8 @@ static bool is_plain_name(const char *text) {
 static bool write_retry_rule_pattern(const struct parent *parent, FILE *out) {
     for (const struct name *name = parent->names; name != NULL; name = name->next) {
         /* Exim picks a rule by the name of a host, and so for all its addresses. */
-        const bool is_of_host_error = name->kind == EXCUSED_HOST || name->kind == LOGIN_HOST;
-        if (is_of_host_error && parent_has_name(parent, LOGIN_HOST, name->text)) {
+        const bool is_of_host_error = name->kind == EXCUSED_HOST || name->kind == UNEXCUSED_HOST;
+        if (is_of_host_error && parent_has_name(parent, UNEXCUSED_HOST, name->text)) {
             continue;
         }
 
