@@ -81,15 +81,55 @@ static void add_problems_of_mail_server(const char *server, bool lacks_segment,
     json_decref(entries);
 }
 
+/* Mail servers use the usual directory of segments. */
+static bool is_usual_directory(const char *directory) {
+    return (directory == NULL || directory[0] == '\0') && getenv("SLOTSHARE_DIR") == NULL;
+}
+
+static bool has_postfix(void) {
+    return getenv("MAIL_CONFIG") != NULL || access("/etc/postfix", F_OK) == 0;
+}
+
+static bool has_exim(void) {
+    return access("/etc/exim4", F_OK) == 0 || access("/etc/exim", F_OK) == 0;
+}
+
 void postfix_health_add_problems(bool lacks_segment, struct problem_list *out) {
-    if (out->directory != NULL || getenv("SLOTSHARE_DIR") != NULL) {
+    if (!is_usual_directory(out->directory)) {
         return;
     }
 
-    if (getenv("MAIL_CONFIG") != NULL || access("/etc/postfix", F_OK) == 0) {
+    if (has_postfix()) {
         add_problems_of_mail_server("postfix", lacks_segment, out);
     }
-    if (access("/etc/exim4", F_OK) == 0 || access("/etc/exim", F_OK) == 0) {
+    if (has_exim()) {
         add_problems_of_mail_server("exim", lacks_segment, out);
+    }
+}
+
+/* `__follow` prints a JSON array of lines for the operator. */
+static void let_mail_server_follow(const char *server) {
+    json_t *lines = subprocess_ask_own_command(server, "__follow");
+    size_t i;
+    json_t *line;
+
+    json_array_foreach(lines, i, line) {
+        if (json_is_string(line)) {
+            fprintf(stderr, "%s\n", json_string_value(line));
+        }
+    }
+    json_decref(lines);
+}
+
+void mail_servers_follow_limits(const char *directory) {
+    if (!is_usual_directory(directory)) {
+        return;
+    }
+
+    if (has_postfix()) {
+        let_mail_server_follow("postfix");
+    }
+    if (has_exim()) {
+        let_mail_server_follow("exim");
     }
 }

@@ -9,3 +9,8 @@
  * usual directory of segments.
  * @param lacks_segment  there is no segment, which makes each problem critical */
 void postfix_health_add_problems(bool lacks_segment, struct problem_list *out);
+
+/** For `reload`: let Postfix and Exim split the messages that the new limits would never admit
+ * whole, and print what has changed, or what the operator must set.
+ * @param directory  of the segment; NULL or "": the usual one */
+void mail_servers_follow_limits(const char *directory);

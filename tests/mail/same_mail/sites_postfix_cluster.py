@@ -225,7 +225,7 @@ def quota_of_recipients(t):
     small = t.receiver("mx.small.example", "small.example")
     t.limit(host=common.name, recipients=(37, 86400))
     t.limit(host=small.name, recipients=(10, 2))
-    t.start(quick_retries=True, on=["--set", "wait=3"])
+    t.start(quick_retries=True, default_destination_recipient_limit=50, on=["--set", "wait=3"])
 
     def expect(messages, recipients):
         if t.with_slotshare:

@@ -113,6 +113,24 @@ def small_mail_behind_lists(t):
     t.finish()
 
 
+@site(*POSTFIX, *EXIM)
+def more_recipients_than_a_rate(t):
+    """A message leaves in parts, whether its limit comes with `on` or with a reload."""
+    receiver = t.receiver("mx.one.example", "one.example", message_s=0)
+    t.options.nodes = 1
+    rate = t.limit(host="mx.one.example", recipients=(14, 1))
+    t.start(quick_retries=True)
+    for allowed, parts in (14, 2), (7, 3), (500, 1):
+        if allowed != 14:
+            rate.recipients = allowed, 1
+            t.reload_limits()
+        before = len(receiver.mails)
+        t.until_arrived(t.send([(SENDER, people(20))]), f"the message has passed a limit of {allowed}")
+        found = len(receiver.mails) - before
+        t.require(found == parts or not t.with_slotshare, f"under a limit of {allowed}, it has left in {found} parts")
+    t.finish()
+
+
 def limit_each_sender(t):
     t.limit(per="sender", scope=False, recipients=(10, 86400))
 

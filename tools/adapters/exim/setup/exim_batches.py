@@ -6,8 +6,10 @@ import re
 from collections.abc import Iterable
 
 from mailserver import call
+from recipient_limits import RecipientLimits
 
 MACRO = "Slotshare_largest"
+SIZE_MACRO = "SLOTSHARE_MAX_RCPT"
 DEFAULT = 100  # of max_rcpt
 OPTIONAL = "authenticated_sender", "remote_sort_domains"  # our parts set these only if a macro says that they are free
 # For each router that looks up MX hosts: slotshare.main keeps the domains of such a message apart.
@@ -22,6 +24,25 @@ def definition(statements: Iterable[str]) -> str:
             plain = re.fullmatch(r"max_rcpt\s*=\s*([1-9]\d{0,5})", text)
             sizes.append(int(plain[1]) if plain else 0)
     return f"{MACRO}='{0 if 0 in sizes else max(sizes)}'"
+
+
+def part_size(statements: list[str], limits: RecipientLimits) -> int:
+    """Return the max_rcpt that the limits need; 0: none, or the operator has chosen one."""
+    return 0 if mentions(statements, "max_rcpt") or mentions(statements, SIZE_MACRO) else limits.part_size(DEFAULT)
+
+
+def splitting(size: int) -> list[str]:
+    """Return the lines for a part_size(). Exim would refuse a second definition, so ours yields to a later one of the operator."""
+    return [f".ifndef {SIZE_MACRO}", f"{SIZE_MACRO} = {size}", ".endif # slotshare"] if size else []
+
+
+def recipient_risk(transports: dict[str, dict[str, str]], lowest: int) -> tuple[str, bool]:
+    """Return a text if a delivery can have more recipients than a limit ever admits, and whether that of each transport can."""
+    large = [name for name, options in transports.items() if lowest and not 0 < int(options["max_rcpt"]) <= lowest]
+    text = (f"a limit admits only {lowest} recipients at once, but a delivery of the transport {' or '.join(large)} can have more. "
+            f"Such mail never leaves: define the macro {SIZE_MACRO} = {lowest}, and remove your own max_rcpt; see 'Settings' in "
+            "docs/mta/exim.md")
+    return text if large else "", len(large) == len(transports)
 
 
 def looks_up_mx_hosts(router: dict[str, str]) -> bool:
