@@ -52,6 +52,7 @@ class Limits:
     sections: Sequence[Section]  # also [defaults] and [node], for the names in `first` and source_address
     source_names: Sequence[str]  # after the "for" of source_address
     is_cluster: bool
+    drain_s: float
 
 
 @dataclasses.dataclass(frozen=True)
@@ -70,11 +71,11 @@ def load(config: str) -> Limits | None:
         return None
 
     found = json.loads(text)
-    sections = [Section(**fields, per_sender=flag) for fields, flag in zip(found["sections"], found["per_sender"])]
+    sections = [Section(**fields) for fields in found["sections"]]
     sections.append(Section("[defaults]", first=found["first"]))
     if any(section.per_address for section in sections):  # otherwise source_address has no effect anyway
         sections.append(Section("[node]", source_names=[name for name in found["source_names"] if not is_address(name)]))
-    return Limits(sections, found["source_names"], found["is_cluster"])
+    return Limits(sections, found["source_names"], found["is_cluster"], found["drain_s"])
 
 
 # ---- names ----

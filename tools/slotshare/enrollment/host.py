@@ -276,6 +276,11 @@ class Host:
 
     # ---- services ----
 
+    def drain_for_exim(self) -> int:
+        """Return the timer that this host's Exim needs; 0: it is not under these limits, or the adapters are not installed."""
+        status, text = call(BIN / "slotshare", "exim", "__drain") if self.path in CONFIGS else (0, "0")
+        return int(text) if status == 0 else 0
+
     def has_units(self) -> bool:
         return self.path in CONFIGS and Path("/run/systemd/system").is_dir()
 

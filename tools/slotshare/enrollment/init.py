@@ -28,6 +28,7 @@ and this host on port 7947. On a member whose file has lost [cluster], this only
 On the CA host, another --address or port moves it; then run 'slotshare join' on each other member.
 
 Timers such as 'drain' cannot change while a cluster runs. Write them into [cluster] first.
+After 'slotshare exim on', this chooses a 'drain' that outlasts Exim's slow deliveries.
 
 Options:
   -c, --config FILE       the configuration (default: /etc/slotshare/slotshare.ini)
@@ -83,6 +84,9 @@ def found(host: Host, port: int, enroll_port: int, days: int) -> None:
         raise Failure(REFUSED, f"{host.key} is there already. Move it away, or write [cluster] yourself to use it")
     replicate = config.get(host.files(), "cluster", "replicate") or "outbound_domains"
     settings = {"replicate": replicate, f"member {name}": protocol.bridge_url(address, port)}
+    drain = 0 if config.get(host.files(), "cluster", "drain") else host.drain_for_exim()
+    if drain:
+        settings["drain"] = str(drain)
     files = host.as_member(config.put(host.files(), "cluster", settings), name)
     host.check(files)
     check_port(host, address, port)
@@ -92,6 +96,9 @@ def found(host: Host, port: int, enroll_port: int, days: int) -> None:
     host.save_key(key)
     host.save_public(host.certificate, authority.issue(certificates.request(key), name))
     host.save(files)  # last, so that an interrupted run begins again
+    if drain:
+        print(f"Exim can wait long for a receiver, so [cluster] has drain = {drain}: the slots of a host that dies stay unused for "
+              f"{drain // 60} minutes.", file=sys.stderr)
 
 
 def replace_authority(host: Host, record: Message, enroll_port: int, days: int) -> None:
