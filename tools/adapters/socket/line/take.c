@@ -132,6 +132,8 @@ static bool must_poll_without_slot(struct service *service, const struct client 
 }
 
 void answer_take_slot(struct service *service, struct client *client) {
+    (void)request_follow_new_pause(service, &client->request);
+
     const struct request *request = &client->request;
     struct slotshare_connection to = names_for_limits(service, request);
     struct slotshare_explanation why;
@@ -190,6 +192,12 @@ void finish_waiting_request(struct service *service, struct client *client, int 
         return;
     }
     if (result == SLOTSHARE_ERECIPIENTS) { /* only the queue knows the reason, so ask again */
+        answer_take_slot(service, client);
+        return;
+    }
+
+    if (result == SLOTSHARE_OK && request_follow_new_pause(service, &client->request)) {
+        (void)slotshare_release(service->segment.handle, slot);
         answer_take_slot(service, client);
         return;
     }

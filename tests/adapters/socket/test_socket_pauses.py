@@ -1,0 +1,58 @@
+#!/usr/bin/env -S sh -c 'exec "${0%/*}/../../kit/python" "$0" "$@"'
+# SPDX-License-Identifier: MIT
+"""What slotshare-socket does about the pause of an address."""
+import os
+import socket
+import unittest
+
+from kit.support import BUILD, CONFIG, PATIENCE, SLOTSHARE, Case, eventually
+from test_socket_exim import request
+
+LIMITS = CONFIG + '[host "one.example"]\nconnections = 1\n'
+
+
+class Pauses(Case):
+    def setUp(self):
+        super().setUp()
+        os.mkdir(self.path("run"))
+        self.start(os.path.join(BUILD, "bin", "slotshare-socket"), "--socket", self.path("run/socket"), "--config", self.config(LIMITS))
+        eventually("the service listens", lambda: self.ask("hello"))
+
+    def ask(self, line):
+        return request(self.path("run/socket"), line)
+
+    def begin(self, line):
+        client = self.enterContext(socket.socket(socket.AF_UNIX))
+        client.settimeout(PATIENCE)
+        client.connect(self.path("run/socket"))
+        client.sendall(f"{line}\n".encode())
+        return client
+
+    def pause(self, *option):
+        self.assertEqual(self.call(SLOTSHARE, "pause", *option)[0], 0)
+
+    def test_the_answer_says_for_how_long_and_by_which_name(self):
+        self.pause("--from", "bob@shop.example", "--for", "1h")
+        self.assertRegex(self.ask("paused sender=shop from=Bob+1@shop.example."), r"^yes 3\d{6} sender=from:bob@shop.example$")
+        self.assertRegex(self.ask("paused sender=bob@shop.example from=ann@shop.example"), r"^yes 3\d{6}$")
+        self.assertEqual(self.ask("paused sender=shop from=ann@shop.example"), "no")
+
+    def test_a_pause_of_just_that_sender_holds_no_login(self):
+        self.pause("--from", "from:bob@shop.example")
+        self.assertEqual(self.ask("paused sender=shop from=bob@shop.example"), "no")
+
+    def test_a_delivery_of_exim_that_waits_for_a_slot_meets_a_new_pause(self):
+        holder = self.begin("take host=one.example")
+        self.assertRegex(holder.recv(99), b"^ok")
+        waiter = self.begin("exim event=tcp:connect message=m recipients=1 binding=exim sender=shop from=bob@shop.example "
+                            "domain=d.example host=one.example address=192.0.2.1 port=465 single wait=600")
+        eventually("it waits", lambda: self.counter("host:one.example")["waiting"] == 1)
+
+        self.pause("--from", "bob@shop.example")
+        holder.close()
+        self.assertRegex(waiter.recv(999), b"^no mail waits .*pause")
+        self.assertEqual(self.ask("look host=one.example"), "yes")
+
+
+if __name__ == "__main__":
+    unittest.main()
