@@ -17,7 +17,10 @@ BEHAVIOURS = ("accepts", "greylists some", "greylists all", "has full mailboxes"
 OF_SITE = {
     "intake": ("SMTP", "sendmail", "jobs"),
     "operator": ("does nothing", "restarts the mail server", "stops the mail server", "restarts slotshare"),
+    "pause": ("none", "of the account", "of the address", "of the domain"),
 }
+SENDERS = ("login", "local user", "envelope", "SRS")  # how the mail server knows the sender whom the pause is meant for
+FILTERED = "login behind a filter"
 QUEUES = {"postfix": ("as installed", "reuses TLS"), "exim-light": ("-q1m", "-qq1m"), "exim-heavy": ("-q1m", "-qq1m")}
 OF_DESTINATION = {
     "layout": ("backup MX", "equal MX", "two addresses", "relay"),
@@ -30,6 +33,7 @@ OF_DESTINATION = {
 IMPOSSIBLE = {
     (("second", "is absent"), ("covers", "the second host")),
     (("limit", "sender's quota"), ("covers", "each host")),
+    *((("pause", "of the account"), ("sender", sender)) for sender in ("envelope", "SRS")),
     # These layouts have only one name.
     *((("layout", layout), ("covers", covers)) for layout in ("two addresses", "relay")
       for covers in ("each host", "the first host", "the second host")),
@@ -37,7 +41,8 @@ IMPOSSIBLE = {
 
 
 def factors_of(server):
-    return {**OF_SITE, "queue": QUEUES[server], **OF_DESTINATION}
+    senders = (*SENDERS, FILTERED) if server == "postfix" else SENDERS
+    return {**OF_SITE, "sender": senders, "queue": QUEUES[server], **OF_DESTINATION}
 
 
 def all_pairs(server):

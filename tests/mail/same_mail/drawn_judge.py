@@ -15,6 +15,8 @@ from kit.trials.limits import Limit, over_rate
 
 LATE_S = 120
 FULL = 0.9  # the part of a short rate that a mail server reaches
+IN_TRANSFER_S = 3  # a message that was admitted before a pause can reach the receiver so much later
+HELD_S = 25  # mail without a limit that has taken so long, and until the end of a pause, has waited for it
 BUSY = 2  # a busy host answers 421 to further connections
 CONNECT_TIMEOUT_S = {"postfix": 30, "exim": 135}  # Exim waits for as long as the kernel repeats its SYN
 STALLING = ("hangs", "is unreachable")
@@ -65,6 +67,9 @@ class Record:
     suspended: set = dataclasses.field(default_factory=set)  # recipients that Postfix has not tried after a busy host's 421s
     stopped: tuple = ()  # from when until when the operator has stopped or restarted something
     left_while_stopped: int = 0
+    of_suspect: set = dataclasses.field(default_factory=set)  # the messages for which a pause is meant
+    paused: tuple = ()  # from when until when that was in force
+    dialed: dict = dataclasses.field(default_factory=dict)  # as `arrived`: when its connection began, or had ended the last message
     processes: int = 0  # the most that have delivered mail at once
     slow_runs: list = dataclasses.field(default_factory=list)  # times at which Exim's latest queue run had not ended for long
 
@@ -77,6 +82,7 @@ class Record:
         for message in list(ledger.messages):
             for key in fates.keys(message):
                 self.arrived.setdefault(key, message.latest)
+                self.dialed.setdefault(key, message.earliest)
         for target in (target for destination in self.destinations for target in destination.targets):
             target.attempts = syns.times(target.address)
             target.sessions = list(target.receiver.sessions) if target.receiver else []
@@ -122,10 +128,12 @@ def is_connected_to(behaviours, record, destinations, at):
     return connections_at(record, [target for one in destinations for target in one.targets if target.behaviour in behaviours], at) > 0
 
 
-def has_room(record, destination, at):
+def has_room(record, destination, at, was_paused):
     if record.stopped and record.stopped[0] <= at <= record.stopped[1]:
         return False
-    if destination is None and not record.stopped:
+    if was_paused and record.paused[0] <= at <= record.paused[1]:
+        return False
+    if destination is None and not record.stopped and not was_paused:
         return True  # nothing has left the bystander's mail in the queue
     # Mail in Exim's queue waits for a queue run, which any stalling or slow address can keep.
     if any(abs(at - seen) < 2 for seen in record.slow_runs) and is_connected_to((*STALLING, "is slow"), record, record.destinations, at):
@@ -141,12 +149,12 @@ def has_room(record, destination, at):
     return not any(is_full(record, destination, targets, at) for targets in destination.counters())
 
 
-def spans_of_room(record, destination):
-    """Return the spans of time in which the destination's limit had room, each as [start, end]."""
+def spans_of_room(record, destination, was_paused):
+    """Return the spans of time in which the destination's limit had room, each as [start, end]. was_paused: for the suspect."""
     spans, had_room = [], False
     for second in range(int(record.ended - record.began) + 1):
         at = record.began + second
-        if (room := has_room(record, destination, at)) and not had_room:
+        if (room := has_room(record, destination, at, was_paused)) and not had_room:
             spans.append([at, at])
         if had_room := room:
             spans[-1][1] = at
@@ -158,7 +166,8 @@ def spans_of_room(record, destination):
 
 def late_mail(without, limited):
     late = collections.defaultdict(list)
-    spans = {id(destination): spans_of_room(limited, destination) for destination in (*limited.destinations, None)}
+    spans = {(id(destination), was_paused): spans_of_room(limited, destination, was_paused)
+             for destination in (*limited.destinations, None) for was_paused in {False, bool(limited.paused)}}
     for key, arrived_alone in sorted(without.arrived.items()):
         mail = key[:2]
         if mail not in without.sent or mail not in limited.sent or key[1] in limited.suspended:
@@ -166,7 +175,8 @@ def late_mail(without, limited):
         destination = limited.destination_of(key[1])
         due = limited.sent[mail] + arrived_alone - without.sent[mail]
         arrived = limited.arrived.get(key, math.inf)
-        if any(min(end, arrived) - max(start, due) > LATE_S for start, end in spans[id(destination)]):
+        was_paused = bool(limited.paused) and key[0] in limited.of_suspect
+        if any(min(end, arrived) - max(start, due) > LATE_S for start, end in spans[id(destination), was_paused]):
             late[id(destination)].append((key, due - limited.began, arrived - limited.began))
 
     for destination in (*limited.destinations, None):
@@ -177,6 +187,23 @@ def late_mail(without, limited):
             (message, recipient, kind), due, arrived = cases[0]
             yield (f"{len(cases)} x late although its limit had room, such as the {kind} {message} to {recipient}: due at {due:.0f} s, "
                    + ("never arrived" if arrived == math.inf else f"arrived at {arrived:.0f} s"))
+
+
+def broken_pause(without, limited):
+    """The suspect's mail must not leave. A pause is shorter than LATE_S, so other mail that it holds needs a check of its own."""
+    if not limited.paused:
+        return
+    began, ended = limited.paused
+    left = [key for key, at in sorted(limited.arrived.items()) if key[0] in limited.of_suspect and key[2] == "mail" and at < ended
+            and (limited.sent[key[:2]] > began or limited.dialed[key] > began + IN_TRANSFER_S)]
+    if left:
+        yield f"{len(left)} x left during its pause, such as {left[0][0]} to {left[0][1]}"
+
+    others = [(*mail, "mail") for mail, at in sorted(limited.sent.items())
+              if mail[0] not in limited.of_suspect and limited.destination_of(mail[1]) is None and began < at < ended - HELD_S]
+    held = [key for key in others if key in without.arrived and limited.arrived.get(key, math.inf) > ended and not limited.stopped]
+    if held:
+        yield f"{len(held)} x held by another sender's pause, such as {held[0][0]} to {held[0][1]}"
 
 
 def lost_mail(record):
@@ -245,6 +272,7 @@ def findings(without, limited):
     before, after = without.record, limited.record
     yield from lost_mail(after)
     yield from late_mail(before, after)
+    yield from broken_pause(before, after)
     yield from further_attempts(before, after)
     yield from excess_connections(after)
     if after.processes > allowed_processes(after, before.processes):

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: MIT
 """The site that a seed has drawn (drawn_choices.py). Its mail server has the default timers, and nobody flushes the queue.
 
-Each destination gets a burst of mail. Single messages to working mailboxes follow, also to a bystander without a limit. Both
-trials last equally long, and end before Postfix or Exim would retry what a receiver has deferred. The seed fixes the site, the
-mail and the operator's schedule, but not the timing of the mail server."""
+Each destination gets a burst of mail. Single messages to working mailboxes follow, also to a bystander without a limit, and
+so do those of the two senders of drawn_suspect.py. Both trials last equally long, and end before Postfix or Exim would retry what
+a receiver has deferred. The seed fixes the site, the mail and the operator's schedule, but not the mail server's timing."""
 
 import contextlib
 import math
@@ -14,6 +14,7 @@ import threading
 import time
 
 import drawn_choices
+import drawn_suspect
 from drawn_judge import BUSY, Destination, Record, Target
 from kit.syn_log import SynLog
 from kit.trials.trial import SENDER, mixed
@@ -22,6 +23,8 @@ FIRST_WINDOW_S = 63  # after a boot, mail under a rate limit waits for one windo
 DURATION_S = 320  # from the end of the burst, as the other times
 STOPPED_S = 30
 SINGLES_AT = (15, 40, 65, 90, 115)
+SUSPECT_AT = (0, 45, 70, 130)
+PAUSE_FROM, PAUSE_UNTIL = (2, 40), (75, 125)  # between which times it begins and ends
 BURSTS = {"a few": (12, 1), "a campaign": (100, 1), "lists": (12, 4)}  # messages, and recipients in each
 LIMITS = {"connections": {"connections": 3}, "message_rate": {"messages": (10, 60)}, "recipient_rate": {"recipients": (20, 60)},
           "connection_rate": {"connects": (10, 60)}, "sender's quota": {"recipients": (60, 3600), "per": "sender"}}
@@ -86,7 +89,10 @@ def start(t, row, destinations):
     relay = f"{RELAY}:25" if destinations[0].is_relay else ""
     asking = sorted({target.name for destination in destinations for target in destination.targets
                      if target.receiver and target.receiver.passwords})
-    t.start(bridge=True, relay=relay, **t.server_class.drawn_settings(row["queue"], asking, LOGIN, PASSWORD))
+    settings = t.server_class.drawn_settings(row["queue"], asking, LOGIN, PASSWORD)
+    for name, value in drawn_suspect.settings(t.options.server, row).items():
+        settings[name] = settings[name] | value if name in settings else value
+    t.start(bridge=True, relay=relay, **settings)
 
 
 def burst(rng, row, domain):
@@ -104,6 +110,29 @@ def send(t, intake, messages, record):
         at = time.monotonic()
         for sent in t.send(messages[n:n + 5], by={"SMTP": "submit", "sendmail": "sendmail", "jobs": "send_in_jobs"}[intake]):
             record.sent.update({(sent.identity, recipient): at for recipient in sent.recipients})
+
+
+def send_as_suspect_and_neighbour(t, row, domains, record):
+    for who in drawn_suspect.SUSPECT, drawn_suspect.NEIGHBOUR:
+        sender, options = drawn_suspect.submission(row, who)
+        at = time.monotonic()
+        for sent in t.send([(sender, f"known-of{who}@{domain}") for domain in domains], f"of{who}-", **options):
+            record.sent[sent.identity, sent.recipients[0]] = at
+            if who == drawn_suspect.SUSPECT:
+                record.of_suspect.add(sent.identity)
+
+
+def pause(t, row, record):
+    if t.with_slotshare and row["pause"] != "none":
+        answer = t.servers[0].host.run("sh", "-c", 'slotshare pause --from "$0" || echo FAILS', drawn_suspect.paused_name(row))
+        t.require("FAILS" not in answer, f"pause: {' '.join(answer.split())}")
+        record.paused = (time.monotonic(), math.inf)
+
+
+def resume(t, row, record):
+    if record.paused:
+        record.paused = (record.paused[0], time.monotonic())
+        t.servers[0].host.run("slotshare", "resume", "--from", drawn_suspect.paused_name(row))
 
 
 def stop_for_a_while(t, record):
@@ -166,6 +195,7 @@ def site(rows, seed, t):
     rng = random.Random(seed)
     destinations = [add_destination(t, rng, row, f"d{n}.example") for n, row in enumerate(rows)]
     t.receiver("mx.free.example", "free.example")
+    t.mx("mx.sender.example", drawn_suspect.DOMAINS)
     start(t, rows[0], destinations)
     syns = SynLog()
     time.sleep(FIRST_WINDOW_S)
@@ -178,7 +208,10 @@ def site(rows, seed, t):
     domains = [*(destination.domain for destination in destinations), "free.example"]
     schedule = [(rng.uniform(0, 70), lambda: operate(t, rows[0]["operator"], record)),
                 *((at, lambda at=at: send(t, intake, [(SENDER, f"known-at{at}@{domain}") for domain in domains], record))
-                  for at in SINGLES_AT), (DURATION_S, lambda: None)]
+                  for at in SINGLES_AT),
+                *((at, lambda: send_as_suspect_and_neighbour(t, rows[0], domains, record)) for at in SUSPECT_AT),
+                (rng.uniform(*PAUSE_FROM), lambda: pause(t, rows[0], record)),
+                (rng.uniform(*PAUSE_UNTIL), lambda: resume(t, rows[0], record)), (DURATION_S, lambda: None)]
     for at, step in sorted(schedule, key=lambda entry: entry[0]):
         t.until("the time has come", lambda at=at: time.monotonic() >= began + at, progress=time.monotonic)
         step()

@@ -30,7 +30,7 @@ class Choices(unittest.TestCase):
         for seed in range(1, 1 + drawn_choices.ROUND):
             rows = drawn_choices.rows_of("exim-light", seed)
             self.assertFalse(drawn_choices.pairs_of(rows) & drawn_choices.IMPOSSIBLE)
-            self.assertEqual(len({(row["intake"], row["operator"], row["queue"]) for row in rows}), 1)
+            self.assertEqual(len({(row["intake"], row["operator"], row["queue"], row["sender"], row["pause"]) for row in rows}), 1)
             self.assertTrue(len(rows) == 1 or all(row["layout"] != "relay" for row in rows))
 
 
@@ -71,6 +71,20 @@ class Judge(unittest.TestCase):
     def test_a_stopped_server(self):
         self.assertEqual(self.found(arrived=200, stopped=(90, 110)), "")
         self.assertIn("while the mail server was stopped", self.found(left_while_stopped=1))
+
+    def test_a_pause(self):
+        suspect = {"of_suspect": {"m0"}, "paused": (10, 100)}
+        self.assertIn("left during its pause", self.found(arrived=50, dialed={MAIL: 49}, **suspect))
+        self.assertEqual(self.found(arrived=50, dialed={MAIL: 9}, **suspect), "")
+        self.assertEqual(self.found(arrived=200, dialed={MAIL: 199}, **suspect), "")
+        self.assertIn("late", self.found(arrived=230, dialed={MAIL: 229}, **suspect))
+        self.assertIn("late", self.found(arrived=200, paused=(10, 100)))
+
+    def test_a_pause_that_holds_a_bystander(self):
+        for arrived, count in (1, 0), (101, 1):
+            alone, limited = outcome().record, outcome(arrived=arrived, paused=(-1, 100)).record
+            limited.destinations = []
+            self.assertEqual(len(list(drawn_judge.broken_pause(alone, limited))), count)
 
     def test_copies_and_bounces(self):
         self.assertIn("2 times instead of 1", self.found(copies=2))
