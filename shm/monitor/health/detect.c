@@ -130,7 +130,7 @@ void problem_add_if_table_is_full(struct problem_list *out, const struct problem
 
 static const struct problem_table tables[SNAPSHOT_TABLES] = {
     [SLOTSHARE_TABLE_COUNTERS] = {.name = "counters",
-                                  .when_full = "mail to further receivers waits",
+                                  .when_full = "mail of further senders or receivers waits",
                                   .advice = "raise counters_max in [node]" NEXT_BOOT},
     [SLOTSHARE_TABLE_SLOTS] = {.name = "slots",
                                .when_full = "further connections wait",
