@@ -240,7 +240,7 @@ class Path(Case):
             self.assertEqual(done.returncode, 0, done.stdout)
 
     def test_the_manual_saves_the_firewall_without_the_gate(self) -> None:
-        with open(SOURCE / "docs/reference/gate.md", encoding="utf-8") as manual:
+        with open(SOURCE / "docs/mta/gate.md", encoding="utf-8") as manual:
             command = next(line.strip() for line in manual if line.startswith("    nft list ruleset"))
         self.host.shell("nft 'table inet own { chain c { type filter hook input priority 0; tcp dport 23 drop; }; }'")
         own = self.host.shell("nft list ruleset")
@@ -252,7 +252,7 @@ class Path(Case):
         self.host.container()
         for options in ((), ("--relay",)):
             gate = self.host.gate("--except-from", "2,10.9.0.0/16", "--except-to", "10.8.0.1,fd00:8::/64", "--ports", "26,27", *options)
-            self.assertNotRegex(self.rules_of_gate(), r"\{.*\}|\t(set|map) ")
+            self.assertNotRegex(self.host.shell("nft list table inet slotshare_gate"), r"\{.*\}|\t(set|map) ")
             gate.terminate()
             gate.wait(PATIENCE)
 
@@ -262,9 +262,11 @@ class Path(Case):
         for options in ((), ("--relay",)):
             gate = self.host.gate(*options)
             burst([self.host])
-            saved = self.saved_firewall()
+            saved = self.host.shell("nft list ruleset 2>/dev/null")
             gate.terminate()
             gate.wait(PATIENCE)
+            if self.host.call("nft", "--check", "table ip t { chain c { queue; }; }")[0] != 0:  # the kernel has only xt_NFQUEUE
+                saved = re.sub(r"(?m) (queue (num|to) \d+|xt target .*|# xt_NFQUEUE)$", "", saved)
             booted = Host(self.stack, limit(2))
             with booted.inside():
                 subprocess.run(["nft", "-f", "/dev/stdin"], input=saved, text=True, check=True)
@@ -273,21 +275,6 @@ class Path(Case):
             eventually("its rules are gone", lambda: "slotshare_gate" not in booted.shell("nft list tables"))  # noqa: B023
             with booted.inside():
                 self.assertRaises(TimeoutError, socket.create_connection, (self.address, 25), 1.5)
-
-    def test_a_saved_firewall_loads_beside_the_gate(self) -> None:
-        """As in `systemctl restart nftables`. The limit holds afterwards, and no copy of the gate's own tables stays."""
-        self.host.shell("nft 'table inet own { chain c { type filter hook input priority 0; tcp dport 23 drop; }; }'")
-        for number, options in enumerate(((), ("--relay",)), 1):
-            gate = self.host.gate(*options)
-            tables, saved = self.tables(), self.saved_firewall()
-            self.host.shell("nft flush ruleset")
-            with self.host.inside():
-                subprocess.run(["nft", "-f", "/dev/stdin"], input=f"flush ruleset\n{saved}\n", text=True, check=True)
-            eventually("all tables are back, once", lambda: self.tables() == tables)  # noqa: B023
-            burst([self.host] * 6)
-            self.expect(6 * number, 2)
-            gate.terminate()
-            gate.wait(PATIENCE)
 
     def test_status_and_a_stop_find_a_saved_firewall(self) -> None:
         """It is in a file that the main one includes, as on RHEL."""

@@ -2,10 +2,11 @@
 /* Write the rules of nftables, which are in two tables.
  *
  * slotshare_gate chooses the connections that need a slot, and logs or redirects their packets. It
- * belongs to the gate, and is written as a draft (owned_table.h). The direct mode has further such
- * tables: see packet_queue.c. They must have no sets, not even anonymous ones. Sets are not copied
- * from the draft. And some kernels, as that of RHEL 9.0, show the elements only to the table's
- * owner, and then `nft list ruleset` crashes.
+ * belongs to a child process, `nft -i`, which ends with its input. So the kernel removes that table
+ * when the gate ends in any way, and nobody else can change it, not even `nft flush ruleset`. The
+ * direct mode has further such tables: see packet_queue.c. They must have no sets, not even
+ * anonymous ones. Some kernels, as that of RHEL 9.0, show the elements only to the table's owner,
+ * and then `nft list ruleset` crashes.
  *
  * slotshare_hold stays when the gate is killed. It keeps connection tracking and NAT working. If
  * mail must wait, it also drops the SYN of a connection that no gate has seen. Programs repeat that
@@ -474,10 +475,11 @@ static void write_dns_log_rules(FILE *out, int group) {
                 out);
 }
 
-/* The draft ends with its nft, if the gate is killed before it has deleted that table. */
-#define BEGIN_DRAFT_TABLE "table " DRAFT_TABLE " { flags dormant; flags owner; "
-
-/* Create the table if it is missing, so that it can be flushed, and open it for the new rules. */
+/* Each of these two creates its table if that is missing, so that it can be flushed, and then
+ * opens the table for the new rules. */
+#define BEGIN_GATE_TABLE                                                                           \
+    "table " GATE_TABLE " { flags owner; }; flush table " GATE_TABLE "; table " GATE_TABLE         \
+    " { flags owner; "
 #define BEGIN_HOLD_TABLE "table " HOLD_TABLE "; flush table " HOLD_TABLE "; table " HOLD_TABLE " { "
 #define END_TABLE "}"
 
@@ -491,7 +493,7 @@ char *nft_rules_write_commands(void) {
     }
 
     host_networks_read();
-    (void)fputs(BEGIN_DRAFT_TABLE, out);
+    (void)fputs(BEGIN_GATE_TABLE, out);
     bool ok = settings.relay ? write_relay_mode_table(out) : write_direct_mode_table(out);
     write_dns_log_rules(out, dns_log_group());
 

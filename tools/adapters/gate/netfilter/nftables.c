@@ -1,10 +1,11 @@
 /* SPDX-License-Identifier: MIT */
 /* Load the gate's firewall rules (nft_rules.c), keep them current, and remove them.
  *
- * The commands go to a child process, `nft -i`, which runs as long as the gate. The table
- * slotshare_gate belongs to the gate (owned_table.h). The table slotshare_hold has no owner,
- * because it must outlive the gate. Others can change or remove it, so this file compares a hash of
- * its rules, and loads them again if needed.
+ * The commands go to a child process, `nft -i`, which runs as long as the gate. It owns the
+ * table slotshare_gate, so nobody else can change that table, and the kernel removes it when the
+ * gate ends in any way. The table slotshare_hold has no owner, because it must outlive the gate.
+ * Others can change or remove it, so this file compares a hash of its rules, and loads them
+ * again if needed.
  *
  * The child is in one of three states:
  *   not started  `nft_fd` is -1. The next command starts nft.
@@ -117,7 +118,7 @@ static bool try_nft_commands(const char *commands, char error[ERROR_BYTES]) {
     return false;
 }
 
-/* Several `tries` are needed if the nft of a gate that was just killed may still own its draft.
+/* Several `tries` are needed if the nft of a gate that was just killed may still own the table.
  * @return false, after a message */
 static bool run_nft(const char *commands, int tries) {
     enum { PAUSE_MS = 200 };
@@ -186,26 +187,6 @@ static uint64_t hash_hold_rules(const char *chain) {
     return netlink_dump(request, add_rule_to_hash, &hash) ? hash : HASH_UNREADABLE;
 }
 
-/* Copy the draft to slotshare_gate, and delete it. A gate that was just killed may still own that
- * table, and the kernel can omit a chain from its list while others change the firewall. So try
- * for a moment. @return false, after a message */
-static bool put_draft_in_force(void) {
-    enum { TRIES = 40, PAUSE_MS = 50 };
-
-    int error = owned_table_copy_draft();
-    for (int tries = 1; error != 0 && tries < TRIES; tries++) {
-        (void)poll(NULL, 0, PAUSE_MS);
-        error = owned_table_copy_draft();
-    }
-    if (error != 0) {
-        service_warn("cannot change the firewall: table slotshare_gate: %s; does another gate run?",
-                     strerror(error));
-    }
-
-    const bool is_deleted = run_nft("delete table " DRAFT_TABLE, /* tries = */ 1);
-    return error == 0 && is_deleted;
-}
-
 /* Run `last_commands`, and note the rules that result. @return false, after a message */
 static bool load_tables(int tries) {
     if (!run_nft(last_commands, tries)) {
@@ -213,7 +194,7 @@ static bool load_tables(int tries) {
     }
     nft_rules_mark_hold_table_as_original();
     loaded_hash = hash_hold_rules(/* chain = */ NULL);
-    return put_draft_in_force();
+    return true;
 }
 
 static void reap_ended_nft(void) {
@@ -233,12 +214,12 @@ static bool rules_are_current(const char *commands) {
            hash_hold_rules(/* chain = */ NULL) == loaded_hash;
 }
 
-/* Leave the rules as they are, and free the commands that are not needed. Return whether rules are
- * in force. */
+/* Leave the rules as they are, and free the commands that are not needed. Return whether
+ * slotshare_gate is still in force, which it is only as long as its nft runs. */
 static bool keep_loaded_rules(char *unused_commands) {
     free(unused_commands);
     nft_rules_mark_hold_table_as_original();
-    return is_loaded;
+    return nft_fd >= 0;
 }
 
 bool firewall_update(void) {
@@ -283,15 +264,11 @@ bool firewall_reload_if_removed(void) {
 }
 
 void firewall_hold_new_connections(void) {
-    if (run_nft(last_commands, /* tries = */ 1)) {
-        (void)run_nft("insert rule " DRAFT_TABLE " lead drop", /* tries = */ 1);
-        (void)put_draft_in_force();
-    }
+    (void)run_nft("insert rule " GATE_TABLE " lead drop", /* tries = */ 1);
 }
 
-/* No command may follow. */
+/* End nft, so that the kernel removes the table that it owns. No command may follow. */
 void firewall_keep_only_hold_table(void) {
-    owned_table_remove();
     (void)close(nft_fd);
     if (nft_pid > 0) {
         (void)waitpid(nft_pid, NULL, 0);
