@@ -10,8 +10,8 @@ import json
 import shutil
 
 from . import config
-from .base import LATER, OS_ERROR, REFUSED, UNAVAILABLE, USAGE, Failure, parse
-from .host import BIN, BRIDGE, BRIDGE_UNIT, COMMIT_SECONDS, Host, call, wait_for, witnesses
+from .base import BIN, LATER, OS_ERROR, REFUSED, UNAVAILABLE, USAGE, Failure, parse
+from .host import BRIDGE, BRIDGE_UNIT, COMMIT_SECONDS, Host, call, wait_for, witnesses
 from .protocol import Message
 
 HELP = """Usage: slotshare leave [OPTION]...
