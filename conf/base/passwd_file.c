@@ -28,13 +28,16 @@ struct rows {
     size_t count, capacity;
 };
 
-static pthread_mutex_t mutex = PTHREAD_MUTEX_INITIALIZER;
-static struct {
-    struct rows by_name;        /* the users of the file */
-    struct rows by_number;      /* one for each number, also of deleted users */
+/* Most processes search in only one way, so each index follows the file by itself. */
+struct index {
+    int (*compare)(const void *, const void *);
+    bool (*arrange)(struct rows *list, const struct rows *old); /* false: out of memory */
+    struct rows rows;
     struct stat file;           /* when it was read */
     struct timespec checked_at; /* on the coarse clock */
-} known;
+};
+
+static pthread_mutex_t mutex = PTHREAD_MUTEX_INITIALIZER;
 
 static int compare_names(const void *a, const void *b) {
     return strcasecmp(((const struct row *)a)->user.name, ((const struct row *)b)->user.name);
@@ -64,15 +67,6 @@ static bool append(struct rows *list, const struct passwd_user *user) {
     return added != NULL;
 }
 
-static bool append_all(struct rows *list, const struct rows *more) {
-    for (size_t i = 0; i < more->count; i++) {
-        if (!append(list, &more->row[i].user)) {
-            return false;
-        }
-    }
-    return true;
-}
-
 /* A line that begins with '+' or '-' refers to NIS, and has no user of its own. */
 static bool read_users(struct rows *list) {
     FILE *file = fopen(PASSWD_PATH, "re");
@@ -97,35 +91,40 @@ static bool read_users(struct rows *list) {
     return error == ENOENT; /* ENOENT is the end of the file */
 }
 
-static void keep_first_of_each_number(struct rows *list) {
-    size_t kept = 0;
+static bool arrange_by_name(struct rows *list, const struct rows *old) {
+    (void)old;
+    array_sort(list->row, list->count, sizeof *list->row, compare_names);
+    return true;
+}
 
+/* Keep one row for each number. The old rows rank last, so only those of deleted users stay. */
+static bool arrange_by_number(struct rows *list, const struct rows *old) {
+    for (size_t i = 0; i < old->count; i++) {
+        if (!append(list, &old->row[i].user)) {
+            return false;
+        }
+    }
     array_sort(list->row, list->count, sizeof *list->row, compare_numbers_and_ranks);
+
+    size_t kept = 0;
     for (size_t i = 0; i < list->count; i++) {
         if (kept == 0 || compare_numbers(&list->row[kept - 1], &list->row[i]) != 0) {
             list->row[kept++] = list->row[i];
         }
     }
     list->count = kept;
+    return true;
 }
 
-static bool read_file(void) {
-    struct rows by_name = {0};
-    struct rows by_number = {0};
+static bool read_file(struct index *index) {
+    struct rows list = {0};
 
-    if (!read_users(&by_name) || !append_all(&by_number, &by_name) ||
-        !append_all(&by_number, &known.by_number)) {
-        free(by_name.row);
-        free(by_number.row);
+    if (!read_users(&list) || !index->arrange(&list, &index->rows)) {
+        free(list.row);
         return false;
     }
-    array_sort(by_name.row, by_name.count, sizeof *by_name.row, compare_names);
-    keep_first_of_each_number(&by_number);
-
-    free(known.by_name.row);
-    free(known.by_number.row);
-    known.by_name = by_name;
-    known.by_number = by_number;
+    free(index->rows.row);
+    index->rows = list;
     return true;
 }
 
@@ -135,21 +134,21 @@ static bool is_same_time(struct timespec a, struct timespec b) {
 
 /* Look at the file only once in a tick of the coarse clock, which is a few milliseconds. A limit
  * can list thousands of users, and a stat() for each would cost more than all the rest. */
-static void follow_file(void) {
+static void follow_file(struct index *index) {
     struct timespec now;
     struct stat file;
 
     (void)clock_gettime(CLOCK_MONOTONIC_COARSE, &now);
-    if (is_same_time(now, known.checked_at) || stat(PASSWD_PATH, &file) != 0) {
+    if (is_same_time(now, index->checked_at) || stat(PASSWD_PATH, &file) != 0) {
         return;
     }
 
-    const bool is_unchanged = file.st_ino == known.file.st_ino &&
-                              file.st_size == known.file.st_size &&
-                              is_same_time(file.st_ctim, known.file.st_ctim);
-    if (is_unchanged || read_file()) {
-        known.file = file;
-        known.checked_at = now;
+    const bool is_unchanged = file.st_ino == index->file.st_ino &&
+                              file.st_size == index->file.st_size &&
+                              is_same_time(file.st_ctim, index->file.st_ctim);
+    if (is_unchanged || read_file(index)) {
+        index->file = file;
+        index->checked_at = now;
     }
 }
 
@@ -168,14 +167,14 @@ static void lock_during_forks(void) {
     (void)pthread_atfork(lock, unlock, unlock);
 }
 
-static bool find(const struct rows *list, const struct row *key,
-                 int (*compare)(const void *, const void *), struct passwd_user *out) {
+static bool find(struct index *index, const struct row *key, struct passwd_user *out) {
     static pthread_once_t once = PTHREAD_ONCE_INIT;
 
     (void)pthread_once(&once, lock_during_forks);
     lock();
-    follow_file();
-    const struct row *found = array_search(key, list->row, list->count, sizeof *key, compare);
+    follow_file(index);
+    const struct row *found =
+        array_search(key, index->rows.row, index->rows.count, sizeof *key, index->compare);
     if (found != NULL) {
         *out = found->user;
     }
@@ -184,10 +183,12 @@ static bool find(const struct rows *list, const struct row *key,
 }
 
 bool passwd_file_find_number(uid_t number, struct passwd_user *out) {
-    return find(&known.by_number, &(struct row){.user.number = number}, compare_numbers, out);
+    static struct index index = {.compare = compare_numbers, .arrange = arrange_by_number};
+    return find(&index, &(struct row){.user.number = number}, out);
 }
 
 bool passwd_file_find_name(const char *name, struct passwd_user *out) {
+    static struct index index = {.compare = compare_names, .arrange = arrange_by_name};
     struct row key = {0};
     const size_t length = strlen(name);
     if (length > PASSWD_NAME_MAX) {
@@ -195,5 +196,5 @@ bool passwd_file_find_name(const char *name, struct passwd_user *out) {
     }
 
     memcpy(key.user.name, name, length);
-    return find(&known.by_name, &key, compare_names, out);
+    return find(&index, &key, out);
 }

@@ -74,11 +74,10 @@ const char *sender_resolve_user(const char *sender, char buffer[SLOTSHARE_SENDER
 }
 
 const char *sender_find_mistake(const char *sender) {
-    char buffer[SLOTSHARE_SENDER_MAX + 1];
     const bool has_domain = strchr(sender, '@') != NULL;
 
     if (has_prefix(sender, USER_PREFIX)) {
-        if (sender_resolve_user(sender, buffer) != NULL) {
+        if (!sender_names_user(sender) || sender_find_user(sender + strlen(USER_PREFIX)) >= 0) {
             return NULL;
         }
         return "matches no mail: this host has no such user. Correct the name, or write "
