@@ -10,6 +10,7 @@
 
 #include <errno.h>
 #include <fcntl.h>
+#include <libgen.h>
 #include <limits.h>
 #include <stdlib.h>
 #include <unistd.h>
@@ -46,6 +47,20 @@ bool replace_file(const char *path, const char *text, const struct stat *like) {
     (void)unlink(temporary);
     errno = saved_errno;
     return is_replaced;
+}
+
+bool write_public_file(const char *path, const char *text) {
+    char copy[PATH_MAX];
+    (void)snprintf(copy, sizeof copy, "%s", path);
+    if (mkdir(dirname(copy), 0755) != 0 && errno != EEXIST) {
+        return false;
+    }
+    return replace_file(path, text, NULL);
+}
+
+bool config_file_create(const char *path) {
+    (void)umask(022);
+    return write_public_file(path, "; Your own limits go here: see slotshare.ini(5).\n");
 }
 
 /* Return the quota with the longest window; NULL: the file has no quota. */

@@ -14,6 +14,13 @@
  * @return false: it has failed, and errno says why */
 bool replace_file(const char *path, const char *text, const struct stat *like);
 
+/** As replace_file(), for a file that all can read. Creates its directory, too. */
+bool write_public_file(const char *path, const char *text);
+
+/** Write a host's first configuration, which has no limits. @return false and errno: it has failed
+ */
+bool config_file_create(const char *path);
+
 /** Print the errors of a configuration file, and free them. */
 void print_conf_errors(struct conf_errors *errors);
 

@@ -14,7 +14,6 @@
  *   ;; file /etc/slotshare/slotshare.ini.d/providers.ini
  */
 #include <errno.h>
-#include <libgen.h>
 #include <limits.h>
 #include <stddef.h>
 #include <stdlib.h>
@@ -211,23 +210,12 @@ static void print_connections_briefly(const struct conf *conf) {
 
 /* ---- changing the files ---- */
 
-/* Write a file that everybody can read, and create its directory unless that exists. */
-static bool write_public_file(const char *path, const char *text) {
-    char copy[PATH_MAX];
-    (void)snprintf(copy, sizeof copy, "%s", path);
-    if (mkdir(dirname(copy), 0755) != 0 && errno != EEXIST) {
-        return false;
-    }
-    return replace_file(path, text, NULL);
-}
-
 /* Carry out the plan, and keep the former drop-in at the path `backup`. Create the main file if
  * there is none. Return NULL if all is done, or else the path that could not be written, with
  * errno. */
 static const char *write_or_remove_drop_in(const struct plan *plan, const char *backup) {
     (void)umask(022);
-    if (!plan->has_file &&
-        !write_public_file(plan->path, "; Your own limits go here: see slotshare.ini(5).\n")) {
+    if (!plan->has_file && !config_file_create(plan->path)) {
         return plan->path;
     }
     if (plan->old_list != NULL && !write_public_file(backup, plan->old_list)) {
