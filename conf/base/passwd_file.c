@@ -3,9 +3,11 @@
  * read, the arrays stay as they are, so that no user changes its name for a moment. */
 #include "conf/base/passwd_file.h"
 
+#include <ctype.h>
 #include <errno.h>
 #include <pthread.h>
 #include <pwd.h>
+#include <stdint.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -20,7 +22,8 @@ enum { LINE_BYTES = 65536 };
 
 struct row {
     struct passwd_user user;
-    size_t rank; /* among rows with one number, the lowest names it */
+    uint32_t hash; /* of the name in lower case, which is faster to compare */
+    size_t rank;   /* among rows with one number, the lowest names it */
 };
 
 struct rows {
@@ -39,8 +42,21 @@ struct index {
 
 static pthread_mutex_t mutex = PTHREAD_MUTEX_INITIALIZER;
 
-static int compare_names(const void *a, const void *b) {
-    return strcasecmp(((const struct row *)a)->user.name, ((const struct row *)b)->user.name);
+static uint32_t hash_ignoring_case(const char *name) {
+    uint32_t hash = 0;
+    for (; *name != '\0'; name++) {
+        hash = (uint32_t)(UINT64_C(31) * hash + (uint64_t)tolower((unsigned char)*name));
+    }
+    return hash;
+}
+
+static int compare_names(const void *left, const void *right) {
+    const struct row *a = left;
+    const struct row *b = right;
+    if (a->hash != b->hash) {
+        return a->hash < b->hash ? -1 : 1;
+    }
+    return strcasecmp(a->user.name, b->user.name);
 }
 
 static int compare_numbers(const void *a, const void *b) {
@@ -62,7 +78,7 @@ static int compare_numbers_and_ranks(const void *a, const void *b) {
 static bool append(struct rows *list, const struct passwd_user *user) {
     struct row *added = array_add(&list->row, &list->count, &list->capacity, sizeof *added);
     if (added != NULL) {
-        *added = (struct row){*user, .rank = list->count};
+        *added = (struct row){*user, hash_ignoring_case(user->name), .rank = list->count};
     }
     return added != NULL;
 }
@@ -75,6 +91,9 @@ static bool read_users(struct rows *list) {
     struct passwd line;
     struct passwd *found;
 
+    if (file != NULL) {
+        (void)fseek(file, 0, SEEK_SET); /* or glibc asks the kernel for the offset at each line */
+    }
     while (error == 0 && (error = fgetpwent_r(file, &line, strings, LINE_BYTES, &found)) == 0) {
         struct passwd_user user = {.number = line.pw_uid};
         const size_t length = strlen(line.pw_name);
@@ -196,5 +215,6 @@ bool passwd_file_find_name(const char *name, struct passwd_user *out) {
     }
 
     memcpy(key.user.name, name, length);
+    key.hash = hash_ignoring_case(name);
     return find(&index, &key, out);
 }
