@@ -7,7 +7,10 @@
  * The output is one object: "sections" has an entry for each limit (see describe_limit()),
  * "first" has the names that have priority by [defaults], "source_names" has the names that
  * source_address assigns to addresses, "is_cluster" says whether the file has a [cluster], and
- * "drain_s" is its timer.
+ * "drain_s" is its timer. "per_sender" has a flag for each section.
+ *
+ * During an upgrade, a script of the previous release can read this, and it fails at an unknown
+ * field of a section. So a new fact goes beside the sections, as "per_sender" does.
  */
 #include <sysexits.h>
 
@@ -88,7 +91,6 @@ static json_t *describe_limit(const struct conf *conf, const struct conf_limit *
         {"is_unlimited", json_boolean(limit->limit < 0 && limit->hours == 0)},
         {"per_binding", json_boolean((count_per & CONF_PART_BINDING) != 0)},
         {"per_address", json_boolean(conf_counts_per_address(limit))},
-        {"per_sender", json_boolean(conf_counts_per_sender(limit))},
         {"counts_messages", json_boolean(conf_counts_messages(limit->option))},
         {"is_recipient_quota", json_boolean(conf_counts_recipients(limit->option) &&
                                             limit->seconds > CONF_SECONDS_STORED)},
@@ -108,12 +110,16 @@ int list_sections(const char *path) {
     }
 
     json_t *sections = json_array();
+    json_t *per_sender = json_array();
     for (size_t i = 0; i < conf->limits; i++) {
         (void)json_array_append_new(sections, describe_limit(conf, &conf->limit[i]));
+        (void)json_array_append_new(per_sender,
+                                    json_boolean(conf_counts_per_sender(&conf->limit[i])));
     }
     /* clang-format off */
-    json_t *all = json_pack("{s:o, s:o, s:o, s:b, s:f}",
+    json_t *all = json_pack("{s:o, s:o, s:o, s:o, s:b, s:f}",
                             "sections", sections,
+                            "per_sender", per_sender,
                             "first", list_priority_names(conf, conf->first_all),
                             "source_names", list_source_names(conf),
                             "is_cluster", conf->clustered,

@@ -71,7 +71,7 @@ def load(config: str) -> Limits | None:
         return None
 
     found = json.loads(text)
-    sections = [Section(**fields) for fields in found["sections"]]
+    sections = [Section(**fields, per_sender=flag) for fields, flag in zip(found["sections"], found["per_sender"])]
     sections.append(Section("[defaults]", first=found["first"]))
     if any(section.per_address for section in sections):  # otherwise source_address has no effect anyway
         sections.append(Section("[node]", source_names=[name for name in found["source_names"] if not is_address(name)]))
