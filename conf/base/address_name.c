@@ -5,6 +5,7 @@
 #include <strings.h>
 
 #include "base/macros.h"
+#include "conf/base/spelling.h"
 
 enum { USER_MAX = 64, DOMAIN_MAX = 255, ADDRESS_BYTES = 1024 };
 
@@ -64,15 +65,14 @@ static const char *find_original_in_srs(const char *address) {
     return separator + 1;
 }
 
-void address_name_as_sender(const char *address, enum srs_trust trust, bool is_forwarded,
-                            char out[SLOTSHARE_SENDER_MAX + 1]) {
-    char unquoted[ADDRESS_BYTES] = "";
+/* Write the name as it is before sender_normalize(). */
+static void format_name(const char *address, enum srs_trust trust, bool is_forwarded,
+                        char name[ADDRESS_BYTES]) {
     if (address[0] == '\0') {
-        sender_normalize("", out);
+        name[0] = '\0';
         return;
     }
 
-    address = unquote(address, unquoted);
     const char *original = trust != SRS_UNREAD ? find_original_in_srs(address) : NULL;
     const char *at = strrchr(address, '@');
     const char *user = address;
@@ -91,14 +91,24 @@ void address_name_as_sender(const char *address, enum srs_trust trust, bool is_f
         }
     }
 
-    if (domain_length > 0 && domain[domain_length - 1] == '.') {
-        domain_length--; /* it would stay before a suffix */
-    }
-
-    char name[ADDRESS_BYTES];
     const size_t user_length = strcspn(user, "+=@");
-    (void)snprintf(name, sizeof name, ENVELOPE_PREFIX "%.*s%s%.*s%s",
+    (void)snprintf(name, ADDRESS_BYTES, ENVELOPE_PREFIX "%.*s%s%.*s%s",
                    (int)MIN(user_length, (size_t)USER_MAX), user, at != NULL ? "@" : "",
                    (int)MIN(domain_length, (size_t)DOMAIN_MAX), domain, suffix);
+}
+
+void address_name_as_sender(const char *address, enum srs_trust trust, bool is_forwarded,
+                            char out[SLOTSHARE_SENDER_MAX + 1]) {
+    char name[ADDRESS_BYTES];
+    format_name(address, trust, is_forwarded, name);
     sender_normalize(name, out);
+}
+
+void address_name(const char *address, char out[SLOTSHARE_SENDER_MAX + 1]) {
+    char unquoted[ADDRESS_BYTES] = "";
+    char name[ADDRESS_BYTES];
+    char respelled[SPELLING_BYTES];
+
+    format_name(unquote(address, unquoted), SRS_ANY, /* is_forwarded = */ false, name);
+    sender_normalize(spelling_of_sender(name, SPELLING_ASCII, respelled), out);
 }

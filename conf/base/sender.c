@@ -1,51 +1,12 @@
 /* SPDX-License-Identifier: MIT */
-/* Give a sender its one spelling: see sender.h. */
+/* Give a sender its name: see sender.h. */
 #include "conf/base/sender.h"
 
 #include "base/macros.h"
-#include "conf/base/name.h"
-
-enum { RESPELLED_BYTES = 1024 }; /* no mail server passes a longer sender */
-
-static bool is_ascii(const char *text) {
-    enum { ASCII_MAX = 0x7f };
-    while (*text != '\0' && (unsigned char)*text <= ASCII_MAX) {
-        text++;
-    }
-    return *text == '\0';
-}
-
-/* Drop the final dots of a sender's domain, and convert an international one to its A-label.
- * @return `buffer`, or `sender` if that needs no change */
-static const char *respell_domain(const char *sender, char buffer[RESPELLED_BYTES]) {
-    const char *at = strrchr(sender, '@');
-    size_t length = strlen(sender);
-    if (at == NULL || (is_ascii(at) && sender[length - 1] != '.') ||
-        length >= RESPELLED_BYTES - SENDER_DOMAIN_MAX) {
-        return sender;
-    }
-
-    memcpy(buffer, sender, length + 1);
-    char *domain = buffer + (at - sender) + 1;
-    while (buffer[length - 1] == '.' && buffer + length - 1 > domain) {
-        buffer[--length] = '\0';
-    }
-
-    /* A longer A-label would not stay in a shortened name, or fit into a pattern. */
-    char ascii[SLOTSHARE_DOMAIN_MAX + 1];
-    if (!is_ascii(domain) && name_normalize_domain(domain, ascii, SLOTSHARE_DOMAIN_MAX) > 0 &&
-        strlen(ascii) < SENDER_DOMAIN_MAX) {
-        memcpy(domain, ascii, strlen(ascii) + 1);
-    }
-    return buffer;
-}
 
 void sender_normalize(const char *in, char out[SLOTSHARE_SENDER_MAX + 1]) {
     enum { HASH_BYTES = sizeof "~01234567" - 1 };
     static const char plain[] = "abcdefghijklmnopqrstuvwxyz0123456789@._-+=:~/";
-    char respelled[RESPELLED_BYTES];
-    in = respell_domain(in, respelled);
-
     const size_t length = strlen(in);
     const char *at = strrchr(in, '@');
     const size_t tail = at != NULL && strlen(at) <= SENDER_DOMAIN_MAX ? strlen(at) : 0;

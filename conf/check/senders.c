@@ -18,6 +18,7 @@
 #include "conf/base/local_user.h"
 #include "conf/base/name.h"
 #include "conf/base/passwd_file.h"
+#include "conf/base/spelling.h"
 
 enum { PASSWD_STRINGS_SIZE = 4096 }; /* for the strings of a struct passwd */
 
@@ -129,6 +130,21 @@ static bool set_user_by_name(struct typed_sender *out, const char *name) {
     return true;
 }
 
+static void set_address(struct typed_sender *out, const char *address) {
+    address_name_as_sender(address, SRS_ANY, /* is_forwarded = */ false, out->other);
+    address_name(address, out->envelope);
+}
+
+static void set_pattern(struct typed_sender *out, const char *pattern) {
+    char respelled[SPELLING_BYTES];
+    const char *ascii = spelling_of_sender(pattern, SPELLING_ASCII, respelled);
+
+    (void)name_normalize_listed_sender(pattern, out->other);
+    if (name_normalize_listed_sender(ascii, out->envelope) <= 0) {
+        memcpy(out->envelope, out->other, sizeof out->envelope);
+    }
+}
+
 bool typed_sender_parse(const char *text, struct typed_sender *out) {
     char name[SLOTSHARE_SENDER_MAX + 1];
     const bool is_only_login = has_prefix(text, TYPED_LOGIN);
@@ -153,11 +169,13 @@ bool typed_sender_parse(const char *text, struct typed_sender *out) {
     }
 
     if (kind == SENDER_LOGIN && strchr(text, '@') != NULL) {
-        address_name(text, out->other);
+        set_address(out, text);
     } else if (kind == SENDER_LOGIN) {
         (void)set_user_by_name(out, text);
     } else if (kind == SENDER_ADDRESS && strchr(text, '@') != NULL) {
-        address_name(text + strlen("from:"), out->other);
+        set_address(out, text + strlen("from:"));
+    } else if (kind == SENDER_DOMAIN) {
+        set_pattern(out, text);
     } else if (!sender_names_user(text)) {
         memcpy(out->other, sender_forms(name).counted, sizeof out->other);
     } else if (!set_user_by_name(out, text + strlen(USER_PREFIX))) {

@@ -47,9 +47,10 @@ struct typed_sender {
     const char *text; /**< as it was typed, but without TYPED_ADDRESS */
     char login[SLOTSHARE_SENDER_MAX + 1];
     char other[SLOTSHARE_SENDER_MAX + 1];
-    char number[SLOTSHARE_SENDER_MAX + 1]; /**< uid:NUMBER here, if a user was typed by name */
-    bool is_by_address;                    /**< it had TYPED_ADDRESS */
-    bool is_unknown_user;                  /**< it is uid:NAME, and this host has no such user */
+    char envelope[SLOTSHARE_SENDER_MAX + 1]; /**< an address or pattern, as by address_name() */
+    char number[SLOTSHARE_SENDER_MAX + 1];   /**< uid:NUMBER here, if a user was typed by name */
+    bool is_by_address;                      /**< it had TYPED_ADDRESS */
+    bool is_unknown_user;                    /**< it is uid:NAME, and this host has no such user */
 };
 
 /** @return false: it is not the name of a sender */

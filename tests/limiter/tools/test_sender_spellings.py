@@ -1,0 +1,63 @@
+#!/usr/bin/env -S sh -c 'exec "${0%/*}/../../kit/python" "$0" "$@"'
+# SPDX-License-Identifier: MIT
+# Labels: quick
+"""Each spelling of a sender's domain counts apart, and a pause meets them all."""
+import subprocess
+import unittest
+
+from kit.support import BAD_CONFIG, SLOTSHARE, eventually
+from test_pause import EACH, PauseCase
+
+UNICODE, ASCII = "bücher.example", "xn--bcher-kva.example"
+IN_EXIM = r"b\303\274cher.example"
+
+
+class Spellings(PauseCase):
+    def test_pause_and_resume_take_any(self):
+        self.begin()
+        for user, below in ("bob@", "bob@"), ("*@", "bob@"), ("*.", "bob@eu."):
+            held = [f"{prefix}{below}{domain}" for prefix in ("", "from:") for domain in (UNICODE, ASCII)] + [below + IN_EXIM]
+            for paused, resumed in (UNICODE, ASCII), (ASCII, "BÜCHER.example."), (f"{UNICODE}.", UNICODE):
+                with self.subTest(user + paused):
+                    self.type(f"pause --from {user}{paused}")
+                    self.assertEqual(list(filter(self.leaves, held + [below + paused])), [])
+                    self.assertTrue(self.leaves(f"{below}bucher.example"))
+                    self.type(f"resume --from {user}{resumed}")
+                    self.assertEqual(self.type("override list"), "none\n")
+
+    def test_an_override_takes_only_the_typed_one(self):
+        self.begin(EACH)
+        eventually("a new segment has waited for one window", self.leaves)
+        for prefix in "", "from:":
+            for typed, other in (UNICODE, ASCII), (ASCII, UNICODE), (f"{ASCII}.", ASCII):
+                sender = f"{prefix}bob@{typed}"
+                with self.subTest(sender):
+                    self.type(f"override set 0 --for 1h --sender {sender}")
+                    self.assertEqual([self.leaves(sender), self.leaves(f"{prefix}bob@{other}")], [False, True])
+                    self.assertRegex(self.call(SLOTSHARE, "explain", "--sender", sender)[1].splitlines()[0], "STOPPED|WAIT")
+                    self.type(f"override clear --sender {sender}")
+
+    def test_queued_mail_is_selected_by_its_own_but_an_address_by_any(self):
+        queue = [f"from:bob@{UNICODE}\nbob@{UNICODE}", f"from:bob@{ASCII}\nbob@{ASCII}", f"bob@{IN_EXIM}\neve@shop.example"]
+        for typed, selected in ((f"from:bob@{UNICODE}", "0"), (f"bob@{ASCII}", "1"), (f"login:bob@{UNICODE}", "2"), (f"*@{UNICODE}", "02"),
+                                (f"address:bob@{UNICODE}", "01"), (f"address:*@{UNICODE}.", "01")):
+            out = subprocess.check_output([SLOTSHARE, "__select", typed], input="\0".join(queue) + "\0", encoding="utf-8")
+            self.assertEqual("".join(line[0] for line in out.splitlines()), selected, typed)
+
+    def test_a_login_of_exim_counts_with_its_escapes(self):
+        out = subprocess.check_output([SLOTSHARE, "__select", "jürgen"], input="j\\303\\274rgen\0", encoding="utf-8")
+        self.assertEqual(out.split("\t")[3], "j_303_274rgen~22f05488")  # as in 0.10.0
+
+    def test_a_pause_that_is_named_in_another_spelling(self):
+        """0.10.0 has named a pause as it was typed. Typing that name gives the same pause."""
+        self.begin()
+        for typed in UNICODE, ASCII:
+            self.type("pause --from bob~5e2bf8b1@b__cher.example")
+            self.assertFalse(self.leaves(f"bob@{UNICODE}"))
+            self.type(f"resume --from bob@{typed}")
+            self.assertEqual(self.type("override list"), "none\n")
+            self.type(f"resume --from bob@{typed}", BAD_CONFIG)
+
+
+if __name__ == "__main__":
+    unittest.main()
