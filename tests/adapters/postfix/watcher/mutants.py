@@ -17,7 +17,7 @@ from kit.paths import SOURCE
 WATCHER = SOURCE / "tools/adapters/postfix/watcher"
 # From 1000001 on, a part of the mail is refused. In 9, a delivery hangs. In 28, a next hop is paused.
 # In 55 and 69, quotas get capacity just after the watcher has looked.
-SEEDS = [1, 2, 3, *range(1000001, 1000009), 1000016, 9, 28, 55, 69, *range(4, 301)]
+SEEDS = [1, 2, 3, *range(1000001, 1000009), 1000011, 1000016, 9, 28, 55, 69, *range(4, 301)]
 CLEAN_UP = (r"(job_release_slot|job_cancel_slot_requests|job_drop_promise|booking_cancel|booking_keep_quotas|slotshare_queue_cancel)\("
             r"|slotshare_release\(segment.handle, \w+->slot")
 # A call, what is put before it, and how the day must fail without it.
