@@ -53,9 +53,15 @@ static bool has_comment_within(const char *line, size_t length) {
     return find_comment(text, ";#") != NULL;
 }
 
-/* Report the first byte of a line that is neither UTF-8 nor in a comment.
+/* Report the first byte of a line that is neither UTF-8 nor in a comment. Also report a line break
+ * of Unicode, because an editor shows what follows it as a line, although a comment would hide it.
  * @return false: there is one */
 static bool check_utf8(struct parse *parse, const char *line) {
+    if (strstr(line, "\u2028") != NULL || strstr(line, "\u2029") != NULL) {
+        parse_error(parse, "holds a line break of Unicode (U+2028 or U+2029): type a plain one");
+        return false;
+    }
+
     const size_t valid = unicode_valid_length(line);
     if (line[valid] == '\0' || has_comment_within(line, valid)) {
         return true;

@@ -233,6 +233,8 @@ TEST(bytes_that_are_not_utf_8) {
         {"[node]\nstate = /\xed\xa0\x80\n", NOT_UTF8("2", "0xed", "10")},  /* a surrogate */
         {"[node]\nstate = /\xf4\x90\x80\x80\n", NOT_UTF8("2", "0xf4", "10")},
         {"[node]\nstate = /\xf8\x90\x80\x80\n", NOT_UTF8("2", "0xf8", "10")},
+        {"; pasted\u2028[global]\u2028connections = 1\n",
+         "1: holds a line break of Unicode (U+2028 or U+2029): type a plain one\n"},
     };
     SUPPORT_WRONG(rows);
 }
