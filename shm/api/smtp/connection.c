@@ -43,8 +43,10 @@ static int check_first_message(slotshare_smtp *smtp, uint64_t *retry_ms) {
         }
 
         /* A prepaid message arrives a greeting and a login later. Their times vary, so a relay
-         * would see such messages above a rate per second. Let this one wait at MAIL FROM. */
-        const bool has_room_soon = room_in_ms <= SOON_MS && smtp->hold.paused_ms == 0;
+         * would see such messages above a rate per second. Let this one wait at MAIL FROM. That
+         * wait is short, and in a cluster another host can get the room first. */
+        const bool has_room_soon = room_in_ms <= SOON_MS && smtp->hold.paused_ms == 0 &&
+                                   !segment_is_clustered(&smtp->session.handle->segment);
         if (has_room_soon && room_in_ms < (uint64_t)smtp_step_ms_left(smtp)) {
             return SLOTSHARE_OK;
         }
