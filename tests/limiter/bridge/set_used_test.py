@@ -311,10 +311,11 @@ class Members(Stating):
             stopped.process.send_signal(signal.SIGSTOP)
             self.addCleanup(stopped.process.send_signal, signal.SIGCONT)
             status = first.ask("quota", "set-used", COUNTER, "500")[0]
+            counted = in_use(first) + in_use(second)  # once the third goes on, it can take its part after all
             stopped.process.send_signal(signal.SIGCONT)
             if status != 78:  # on a busy machine, the session may have ended before
                 self.assertIn(status, (75, 0))  # or the contact, so that the others take the whole number
-                self.assertGreaterEqual(in_use(first) + in_use(second), 500)
+                self.assertGreaterEqual(counted, 500)
             self.state(second, 500)
             self.sends_the_rest(second, 100)
 
