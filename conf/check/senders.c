@@ -104,7 +104,7 @@ const char *sender_find_mistake(const char *sender) {
 /* ---- a sender on the command line ---- */
 
 enum sender_kind sender_kind_of(const char *sender) {
-    if (has_prefix(sender, "from:")) {
+    if (has_prefix(sender, ENVELOPE_PREFIX)) {
         return SENDER_ADDRESS;
     }
     if (has_prefix(sender, USER_PREFIX)) {
@@ -173,7 +173,7 @@ bool typed_sender_parse(const char *text, struct typed_sender *out) {
     } else if (kind == SENDER_LOGIN) {
         (void)set_user_by_name(out, text);
     } else if (kind == SENDER_ADDRESS && strchr(text, '@') != NULL) {
-        set_address(out, text + strlen("from:"));
+        set_address(out, text + strlen(ENVELOPE_PREFIX));
     } else if (kind == SENDER_DOMAIN) {
         set_pattern(out, text);
     } else if (!sender_names_user(text)) {

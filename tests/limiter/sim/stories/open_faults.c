@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /* Stories in which the core exceeds a limit. docs/reference/cluster.md names each among the ways to
- * exceed a quota. Their tests expect that, so a rule that mends one moves it to `sim_directed`. */
+ * exceed a quota. Their tests expect that, so a rule that fixes one moves it to `sim_directed`. */
 #include "tests/limiter/sim/stories/stories.h"
 
 enum { SEND_ALL, SEND_NONE, LOWER, REBOOT, RAISE, SEND_AGAIN };
