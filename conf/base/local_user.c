@@ -12,16 +12,17 @@
 
 enum { DIGITS_MAX = sizeof "4294967295" - 1 };
 
+bool local_user_is_number(const char *user) {
+    const size_t digits = strspn(user, "0123456789");
+    return digits > 0 && digits <= DIGITS_MAX && (user[digits] == '\0' || user[digits] == '/');
+}
+
 /* Return the length of "uid:NUMBER" at the start of a sender; 0: it has no number. */
 static size_t length_of_number(const char *sender) {
-    if (!sender_is_local_user(sender)) {
+    if (!sender_is_local_user(sender) || !local_user_is_number(sender + strlen(USER_PREFIX))) {
         return 0;
     }
-
-    const size_t digits = strspn(sender + strlen(USER_PREFIX), "0123456789");
-    const size_t length = strlen(USER_PREFIX) + digits;
-    const bool ends = sender[length] == '\0' || sender[length] == '/';
-    return digits > 0 && digits <= DIGITS_MAX && ends ? length : 0;
+    return strcspn(sender, "/");
 }
 
 bool local_user_number(const char *sender, char *out) {

@@ -26,6 +26,9 @@ static inline bool sender_is_local_user(const char *sender) {
     return strncmp(sender, USER_PREFIX, strlen(USER_PREFIX)) == 0;
 }
 
+/** Return whether what follows USER_PREFIX is a number as in the table, and not a name. */
+bool local_user_is_number(const char *user);
+
 /** The two right columns of the table. Any other sender counts as itself. */
 struct sender_forms {
     char counted[SLOTSHARE_SENDER_MAX + 1];

@@ -40,14 +40,7 @@ long sender_find_user(const char *name) {
 }
 
 bool sender_names_user(const char *sender) {
-    if (!has_prefix(sender, USER_PREFIX)) {
-        return false;
-    }
-
-    const char *name = sender + strlen(USER_PREFIX);
-    const size_t digits = strspn(name, "0123456789");
-    const bool is_number = digits > 0 && (name[digits] == '\0' || name[digits] == '/');
-    return !is_number;
+    return has_prefix(sender, USER_PREFIX) && !local_user_is_number(sender + strlen(USER_PREFIX));
 }
 
 bool sender_is_unused_number(const char *sender) {
