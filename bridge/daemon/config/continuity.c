@@ -35,16 +35,17 @@ static bool would_forget_on_member(struct daemon *daemon, const struct config_ve
     return would_forget;
 }
 
-/* The committed digest says nothing, because a digest lacks the limits of each node by itself. */
-static bool other_member_has_change(const struct daemon *daemon, uint64_t digest) {
-    if (digest == daemon->configs.committed.digest) {
-        return false;
-    }
-
+/* The committed digest says nothing, because a digest lacks the limits of each node by itself.
+ * @param file  NULL: any change */
+static bool other_member_has_change(const struct daemon *daemon,
+                                    const struct config_version *file) {
     daemon_each_member(daemon, member) {
         uint64_t theirs = 0;
-        if (!member->self && daemon_member_config_digest(daemon, member, &theirs) &&
-            theirs == digest) {
+        if (member->self || !daemon_member_config_digest(daemon, member, &theirs) ||
+            theirs == daemon->configs.committed.digest) {
+            continue;
+        }
+        if (file == NULL || theirs == file->digest) {
             return true;
         }
     }
@@ -55,8 +56,8 @@ void daemon_check_continuity(struct daemon *daemon, const struct config_version 
                              const struct conf_changes *stored, struct conf_errors *errors) {
     char why[CONF_FORGETS_TEXT];
 
-    daemon->last_good.awaits_example = !other_member_has_change(daemon, file->digest) &&
-                                       would_forget_on_member(daemon, file, stored, why);
+    daemon->last_good.awaits_example =
+        !other_member_has_change(daemon, file) && would_forget_on_member(daemon, file, stored, why);
     if (daemon->last_good.awaits_example) {
         config_error_add(errors, daemon->config_path, "%s", why);
     }
@@ -65,10 +66,14 @@ void daemon_check_continuity(struct daemon *daemon, const struct config_version 
 bool daemon_other_member_has_accepted_file(struct daemon *daemon) {
     struct config_version file = {0};
 
-    const bool is_accepted = daemon->last_good.awaits_example &&
-                             config_version_read(&file, daemon->config_path, NULL) == 0 &&
+    /* The file's digest depends on the overrides and the time, so it cannot be kept. */
+    if (!daemon->last_good.awaits_example || !other_member_has_change(daemon, /* file = */ NULL)) {
+        return false;
+    }
+
+    const bool is_accepted = config_version_read(&file, daemon->config_path, NULL) == 0 &&
                              daemon_add_changes_to_config(daemon, &file) == 0 &&
-                             other_member_has_change(daemon, file.digest);
+                             other_member_has_change(daemon, &file);
     config_version_free(&file);
     if (is_accepted) {
         daemon->last_good.awaits_example = false;
