@@ -14,14 +14,24 @@
 #include <string.h>
 
 #include "conf/base/parser.h"
+#include "conf/base/sender.h"
 #include "conf/check/senders.h"
 
 /* Return whether the limit lists a sender uid:NAME for which this host has no account. */
 static bool names_deleted_user(const struct conf *conf, const struct conf_limit *limit) {
-    char number[SLOTSHARE_SENDER_MAX + 1];
     for (uint32_t i = limit->selector; i < limit->selector + limit->selectors; i++) {
-        if (conf->selector[i].part == CONF_PART_SENDER &&
-            sender_resolve_user(conf->selector[i].name, number) == NULL) {
+        const char *name = conf->selector[i].name;
+        if (conf->selector[i].part == CONF_PART_SENDER && sender_names_user(name) &&
+            sender_find_user(name + strlen(USER_PREFIX)) < 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static bool any_limit_names_deleted_user(const struct conf *conf) {
+    for (size_t i = 0; conf->names_users && i < conf->limits; i++) {
+        if (names_deleted_user(conf, &conf->limit[i])) {
             return true;
         }
     }
@@ -96,7 +106,7 @@ static void *duplicate(const void *bytes, size_t size) {
 int ruleset_compile_with_deleted_users(const struct conf *conf, const struct ruleset *in_force,
                                        void **out, size_t *size) {
     struct conf *old = NULL;
-    if (!conf->names_users || conf->limits == 0 || ruleset_decompile(in_force, &old) != 0) {
+    if (!any_limit_names_deleted_user(conf) || ruleset_decompile(in_force, &old) != 0) {
         return ruleset_compile(conf, out, size);
     }
 
