@@ -40,6 +40,13 @@ IMPOSSIBLE = {
 }
 
 
+def seeds(text):
+    first, _, last = text.partition("-")
+    if not (found := range(int(first), int(last or first) + 1)):
+        raise ValueError(text)
+    return found
+
+
 def factors_of(server):
     senders = (*SENDERS, FILTERED) if server == "postfix" else SENDERS
     return {**OF_SITE, "sender": senders, "queue": QUEUES[server], **OF_DESTINATION}
