@@ -6,7 +6,7 @@
  * To connect, a client pins the process's handle, checks the quotas of its first message, and
  * requests a slot. The slot comes with a *prepayment*: short rate limits count the first message
  * at once, and not at MAIL FROM. A message that the client has not announced counts at MAIL FROM,
- * unless it would wait there for long.
+ * unless it must wait. Even then it does, if the wait is probably short and the client reconnects.
  *
  * A blocking client waits for the slot in the acquire. A non-blocking one joins the queue of the
  * handle and returns SLOTSHARE_AGAIN. The queue makes its descriptor readable when there is a
@@ -22,8 +22,6 @@
 /* If a connection fails at once, its message stays prepaid for the next address or MX host. Not for
  * longer, or messages that were counted at different times would leave together. */
 enum { PREPAID_MS = 1000 };
-
-enum { SOON_MS = 3000 }; /* an exhausted rate per second has room by then */
 
 enum { YIELD_CHECK_MS = 20 }; /* how often a client that has had its turn looks for waiters */
 
@@ -44,10 +42,12 @@ static int check_first_message(slotshare_smtp *smtp, uint64_t *retry_ms) {
 
         /* A prepaid message arrives a greeting and a login later. Their times vary, so a relay
          * would see such messages above a rate per second. Let this one wait at MAIL FROM. That
-         * wait is short, and in a cluster another host can get the room first. */
-        const bool has_room_soon = room_in_ms <= SOON_MS && smtp->hold.paused_ms == 0 &&
-                                   !segment_is_clustered(&smtp->session.handle->segment);
-        if (has_room_soon && room_in_ms < (uint64_t)smtp_step_ms_left(smtp)) {
+         * wait is short, and others can get the room first, so the client must be able to come
+         * back. */
+        const bool has_room_soon = room_in_ms <= ROOM_SOON_MS && smtp->hold.paused_ms == 0;
+        const bool can_come_back =
+            (smtp->mail.flags & SLOTSHARE_MAIL_RECONNECTS) != 0 && smtp_step_ms_left(smtp) > 0;
+        if (has_room_soon && can_come_back) {
             return SLOTSHARE_OK;
         }
 
