@@ -54,5 +54,14 @@ class Pauses(Case):
         self.assertEqual(self.ask("look host=one.example"), "yes")
 
 
+class WithoutLimits(Case):
+    def test_the_first_pause_holds_at_once(self):
+        path = self.path("socket")
+        self.start(os.path.join(BUILD, "bin", "slotshare-socket"), "--socket", path)
+        self.assertEqual(eventually("the service listens", lambda: request(path, "paused host=one.example")), "no")
+        self.assertEqual(self.call(SLOTSHARE, "pause", "--all-mail")[0], 0)
+        self.assertRegex(request(path, "paused host=one.example"), "^yes")
+
+
 if __name__ == "__main__":
     unittest.main()

@@ -51,8 +51,9 @@ class MailServer:
         """Do what the scripts of the server's packages would, once for all trials."""
 
     def start_service(self):
-        self.service = self.host.start("slotshare-socket", "--group", "slotshare", *self.config_option, log=OUTPUT)
-        files = [self.host.path(f"/run/slotshare/{name}") for name in ("socket", "slotshare.seg")]
+        has_limits = os.path.exists(self.host.path(CONFIG))  # otherwise no segment comes, and the service's unit names no file
+        self.service = self.host.start("slotshare-socket", "--group", "slotshare", *self.config_option * has_limits, log=OUTPUT)
+        files = [self.host.path(path) for path in ("/run/slotshare/socket", *[SEGMENT] * has_limits)]
         poll(lambda: self.service.poll() is not None or all(map(os.path.exists, files)), math.inf, 0.1)
 
     def restart_service(self, meanwhile):

@@ -46,6 +46,11 @@ const char *service_error_text(const struct service *service, int result) {
 }
 
 int service_ensure_segment_open(struct service *service) {
+    /* Mail passes while there is no segment, and a pause that creates one must hold at once. */
+    if (service->segment.result == SLOTSHARE_ENOSEGMENT) {
+        service->segment.due_at = 0;
+    }
+
     (void)supervisor_open_or_check_segment(&service->segment, service_clock());
     return service->segment.result;
 }
