@@ -6,6 +6,7 @@
 #include <stdlib.h>
 #include <time.h>
 
+#include "base/macros.h"
 #include "conf/base/parser.h"
 #include "conf/base/value.h"
 #include "conf/overrides/pause.h"
@@ -132,6 +133,110 @@ static bool would_restart_quota(const struct conf *current, const struct conf *n
     return false;
 }
 
+/* ---- names that move to another quota ---- */
+
+/* Two configurations, and a name that a quota of the first may lose to a quota of the second. */
+struct move {
+    const struct conf *current, *next;
+    const struct conf_limit *from;
+    int part;
+    const char *name;
+};
+
+/* Return whether `conf` has the counters of this quota, and counts the name's mail in them. */
+static bool counts_name_in(const struct conf *conf, const struct conf_limit *limit,
+                           const struct move *move) {
+    const struct conf_limit *same = section_find(conf, conf->limits, limit);
+    return same != NULL && same->seconds > CONF_SECONDS_STORED &&
+           section_matches_name(conf, same, move->part, move->name);
+}
+
+/* A new quota for all names does not take over any one of them. */
+static bool takes_over_name(const struct conf_limit *limit, const struct move *move) {
+    const struct quota to = {move->next, limit};
+    if (!is_quota(limit) || limit->observed ||
+        !section_matches_name(move->next, limit, move->part, move->name)) {
+        return false;
+    }
+
+    const bool is_new = section_find(move->current, move->current->limits, limit) == NULL;
+    return !(is_new && covers_any_name(to, move->part)) &&
+           !counts_name_in(move->current, limit, move) &&
+           can_count_same_mail((struct quota){move->current, move->from}, to);
+}
+
+static bool would_move_name(const struct move *move, char why[CONF_FORGETS_TEXT]) {
+    char old_section[CONF_SECTION_TEXT];
+    char new_section[CONF_SECTION_TEXT];
+
+    if (!counts_name_in(move->current, move->from, move) ||
+        counts_name_in(move->next, move->from, move)) {
+        return false;
+    }
+
+    for (size_t i = 0; i < move->next->limits; i++) {
+        const struct conf_limit *to = &move->next->limit[i];
+        if (takes_over_name(to, move)) {
+            (void)snprintf(why, CONF_FORGETS_TEXT,
+                           "%.255s would move to %s, and its mail under the present %s would not "
+                           "count there: nothing is loaded. First let both count it, and reload. "
+                           "Take it out of the old one after its period (%s), or at once to count "
+                           "from 0",
+                           move->name, conf_format_section_and_option(to, new_section),
+                           conf_format_section_and_option(move->from, old_section),
+                           value_format_window(move->from->seconds).text);
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Try each name and exception that a version of the quota has for the part of the move. */
+static bool would_move_a_name_of(struct quota version, struct move move,
+                                 char why[CONF_FORGETS_TEXT]) {
+    const struct section_listed listed = section_listed[move.part];
+
+    move.name = section_name(version.limit, move.part);
+    if (*move.name != '\0') {
+        return would_move_name(&move, why);
+    }
+
+    for (uint32_t i = 0; i < version.limit->selectors; i++) {
+        const struct conf_selector *selector = &version.conf->selector[version.limit->selector + i];
+        move.name = selector->name;
+        if ((selector->part & (listed.names | listed.exceptions)) != 0 &&
+            would_move_name(&move, why)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* A receiver or a relay goes on counting, in whichever section its name is. Senders may move:
+ * their quotas are the operator's own plans, and to change a customer's plan is to ask for the
+ * allowance of the new one. */
+static bool would_move_to_other_quota(const struct conf *current, const struct conf *next,
+                                      char why[CONF_FORGETS_TEXT]) {
+    static const int parts[] = {PART_BINDING, PART_DOMAIN, PART_HOST};
+
+    for (size_t i = 0; i < current->limits; i++) {
+        const struct quota before = {current, &current->limit[i]};
+        if (!is_quota(before.limit) || before.limit->observed) {
+            continue;
+        }
+
+        const struct quota after = {next, section_find(next, next->limits, before.limit)};
+        for (size_t k = 0; k < ARRAY_SIZE(parts); k++) {
+            const struct move move = {current, next, before.limit, parts[k], /* name = */ NULL};
+            if (would_move_a_name_of(before, move, why) ||
+                (after.limit != NULL && would_move_a_name_of(after, move, why))) {
+                return true;
+            }
+        }
+    }
+    return false;
+}
+
 /* ---- overrides ---- */
 
 bool conf_override_has_effect(const struct conf_override *override, const struct conf *conf,
@@ -203,5 +308,6 @@ static bool would_end_override(const struct conf *current, const struct conf *ne
 bool conf_edit_would_forget(const struct conf *current, const struct conf *next,
                             const struct conf_changes *overrides, char why[CONF_FORGETS_TEXT]) {
     return would_restart_quota(current, next, why) ||
+           would_move_to_other_quota(current, next, why) ||
            would_end_override(current, next, overrides, why);
 }

@@ -3,7 +3,8 @@
 /**
  * Detect an edit that is valid, but would forget something. Counters and overrides are known by the
  * names of their sections. So a quota in a renamed section would count from 0, and an override of
- * the old name would end. Such a file is refused, at a reload and at a boot alike.
+ * the old name would end. A receiver that moves to another quota would count from 0, too. Such a
+ * file is refused, at a reload and at a boot alike.
  *
  * An operator who wants just that says so in a step of its own: by clearing the override, or by one
  * file that adds the new quota and another that removes the old one.

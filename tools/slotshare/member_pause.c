@@ -40,7 +40,7 @@ static int close_and_report(slotshare *handle, int result, bool pauses) {
 
     puts("paused on this host only, because its bridge is down. When the bridge starts, it "
          "proposes\n"
-         "this to all members. Until then, the pause does not end by itself");
+         "this to all members. Until then, the pause does not expire, but a reboot ends it");
     return EX_TEMPFAIL;
 }
 

@@ -84,6 +84,7 @@ class Quotas(HostCase):
     def test_which_edits_are_refused(self):
         senders = '[limit "%s"]\nsenders = %s\nmessage_rate = 5/day\n'
         hosts = '[limit "%s"]\nhosts = %s\nmessage_rate = 5/day\n'
+        shared = hosts % ("relay", f"{HOST} a.example")
         self.begin(OTHER)
         for before, after, status in (
             (RELAY, RENAMED, REFUSED),
@@ -95,6 +96,14 @@ class Quotas(HostCase):
             (RELAY, '[domain "relay.example"]\nmessage_rate = 5/day\n', REFUSED),
             (RENAMED + "hours = Mon 00:00-00:01 UTC\n", RELAY + "hours = Mon 00:00-00:01 UTC\n", REFUSED),
             (hosts % ("a", "a.example") + hosts % ("b", "b.example"), hosts % ("b", "a.example") + hosts % ("a", "b.example"), REFUSED),
+            (shared + hosts % ("b", "b.example"), RENAMED + hosts % ("b", "a.example b.example"), REFUSED),
+            (shared, RENAMED + hosts % ("a", "a.example"), REFUSED),
+            (RELAY + hosts % ("b", "b.example"), hosts % ("b", f"{HOST} b.example"), REFUSED),
+            (hosts % ("all", "*.example"), hosts % ("all", f"*.example !{HOST}") + RENAMED, REFUSED),
+            (hosts % ("all", f"!{HOST}") + shared, hosts % ("all", "!a.example") + hosts % ("relay", "a.example"), REFUSED),
+            (shared, shared + hosts % ("a", "a.example"), 0),
+            (shared + hosts % ("a", "a.example"), RENAMED + hosts % ("a", "a.example"), 0),
+            (shared, RENAMED + EACH, 0),
             (hosts % ("a", "a.example"), hosts % ("b", "b.example"), 0),
             (senders % ("a", "alice"), senders % ("b", "bob"), 0),
             (senders % ("a", "alice, bob") + senders % ("b", "carol"), senders % ("a", "alice") + senders % ("b", "bob, carol"), 0),
@@ -120,6 +129,18 @@ class Quotas(HostCase):
         self.boot()
         send(self.node, 1)
         self.assertNotIn("file-refused", problems(self.node))
+
+    def test_a_sender_can_change_plans(self):
+        plans = ('[limit "small"]\ncount_per = sender\nsenders = alice %s\nmessage_rate = 2/day\n'
+                 '[limit "large"]\ncount_per = sender\nsenders = carol %s\nmessage_rate = 4/day\n')
+        self.begin(plans % ("bob", ""))
+        send(self.node, 2, "--sender", "bob")
+        self.reload(plans % ("", "bob"))
+        self.type("quota", "set-used", "limit:large,sender:bob,messages", "2")
+        send(self.node, 2, "--sender", "bob")
+        self.assertFalse(leaves(self.node, "--sender", "bob", wait=1))
+        self.reload(plans % ("bob", ""))
+        self.assertFalse(leaves(self.node, "--sender", "bob", wait=1))
 
     def test_a_boot_does_not_load_what_a_reload_refuses(self):
         self.begin(RELAY)
