@@ -1,0 +1,86 @@
+# SPDX-License-Identifier: MIT
+"""What the set-up of a drawn answer can be like, and the choices that a seed makes.
+
+The seeds form rounds, and each round is a pairwise covering array: each set-up is one of those with the most pairs of choices that
+its round still lacks. A relay can hide the mail from a limit or a pause, whose further choices then prove nothing. So such a
+set-up counts only for the pairs with its route, and for pairs of its own."""
+
+import collections
+import functools
+import itertools
+import random
+
+ROUND = 36  # seeds 1 to 36 are the first round
+
+OF_RECEIVERS = ("receiver", "MX host", "named limit")
+CHOICES = {
+    "hosts": ("one", "three, asked at the one that has sent", "three, asked at another"),
+    "route": ("direct", "relay"),
+    "address": ("public", "private"),
+    "kind": (*OF_RECEIVERS, "sender", "source address"),
+    "counts": ("together", "apart"),
+    "measure": ("connections", "rate", "quota", "rate and connections"),
+    "state": ("room", "full", "used up", "paused", "overridden", "drained"),
+}
+
+
+class Setup(collections.namedtuple("Setup", CHOICES)):
+    def __str__(self):
+        return "; ".join(f"{factor}: {value}" for factor, value in self._asdict().items())
+
+    @property
+    def is_possible(self):
+        if "connections" not in self.measure:
+            return self.state != "full"
+        return self.kind != "sender" and (self.measure, self.state) != ("connections", "used up")
+
+    @property
+    def is_counted(self):
+        """Behind a relay, Postfix knows only that. A limit for each domain still counts the mail, under the relay's name."""
+        return self.route == "direct" or self.kind not in OF_RECEIVERS or (self.kind, self.counts) == ("receiver", "apart")
+
+    @property
+    def is_hidden(self):
+        if self.state == "paused":
+            return self.route == "relay" and self.kind in OF_RECEIVERS
+        return self.state != "drained" and not self.is_counted
+
+    @property
+    def holds_mail(self):
+        return self.state != "room" and not self.is_hidden
+
+
+@functools.cache
+def pairs_of(setup):
+    choices = list(setup._asdict().items())
+    pairs = set(itertools.combinations(choices, 2))
+    if not setup.is_hidden:
+        return pairs
+    return {pair for pair in pairs if ("route", "relay") in pair} | {(("limit", "hidden"), choice) for choice in choices}
+
+
+POSSIBLE = [setup for setup in itertools.starmap(Setup, itertools.product(*CHOICES.values())) if setup.is_possible]
+ALL_PAIRS = set().union(*map(pairs_of, POSSIBLE))
+
+
+@functools.cache
+def draw_round(number):
+    """Should the set-ups miss a pair, the round is drawn again."""
+    for attempt in itertools.count():
+        candidates = random.Random(f"{number}.{attempt}").sample(POSSIBLE, len(POSSIBLE))
+        missing, setups = set(ALL_PAIRS), []
+        while len(setups) < ROUND:
+            setups.append(max(candidates, key=lambda setup, missing=missing: len(pairs_of(setup) & missing)))
+            candidates.remove(setups[-1])
+            missing -= pairs_of(setups[-1])
+        if not missing:
+            return setups
+
+
+def setup_of(seed):
+    number, index = divmod(seed - 1, ROUND)
+    return draw_round(number)[index]
+
+
+def missing_pairs(seeds):
+    return sorted(ALL_PAIRS.difference(*(pairs_of(setup_of(seed)) for seed in seeds)))

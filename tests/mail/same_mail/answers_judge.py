@@ -1,0 +1,258 @@
+# SPDX-License-Identifier: MIT
+"""Asks about some mail, sends it, and compares. Each statement holds for every set-up, and yields a sentence if an answer breaks it.
+
+Reports of the queue and of other hosts reach an answer some seconds late. So an answer is false only if it stays so."""
+
+import collections
+import json
+import shlex
+import time
+
+from kit.trials.trial import Stuck
+import answers_reading as reading
+from answers_choices import OF_RECEIVERS
+from answers_scene import DOMAIN, SENDER
+
+PENDING = 75
+MORE = 2  # than is used, for the number of an override
+
+# is_remedy: the answer that prints it is about the mail in question; number: for its placeholder, at that time
+Offer = collections.namedtuple("Offer", "words source is_remedy number")
+
+
+class Judge:
+    def __init__(self, scene, settle_s):
+        self.scene, self.setup, self.settle_s = scene, scene.setup, settle_s
+        self.waits, self.deadline = self.setup.holds_mail, 0
+        self.falsehoods, self.offers = [], {}
+
+    def run(self, open_page):
+        scene = self.scene
+        stop = self.enter_state()
+        self.deadline = time.monotonic() + self.settle_s
+        for question in self.questions():
+            self.insist(self.explain_is_true, question)
+
+        self.waits = scene.try_mail(self.waits)
+        if self.waits != self.setup.holds_mail:
+            self.falsehoods = [f"{self.truth()}, " + (f"although `{stop.question}` exits {stop.status}" if stop else "against its limit")]
+        if self.setup.state == "paused" and (stop.status == 0) != self.waits:
+            self.falsehoods.append(f"{self.truth()}, but `{stop.question}` exits {stop.status}")
+
+        self.deadline = time.monotonic() + self.settle_s
+        for question in self.questions():
+            self.insist(self.explain_is_true, question)
+        self.insist(self.json_of_explain_is_true)
+        self.insist(self.status_is_true)
+        if self.setup.kind == "sender" and scene.ask("slotshare sender --help").status == 0:
+            self.insist(self.view_of_sender_is_true)
+        self.falsehoods += self.check_is_true()
+        with open_page() as page:
+            self.insist(self.page_is_true, page)
+            for name in {scene.name(), DOMAIN} if self.setup.kind in OF_RECEIVERS else {scene.name()}:
+                self.insist(self.search_is_true, page, name)
+        self.follow_questions()
+
+        if self.waits and scene.mail_leaves(0):
+            self.falsehoods.append("the mail has left, although nothing has changed")
+        elif self.waits == self.setup.holds_mail:
+            self.follow_changes()
+
+    def enter_state(self):
+        """If the command is refused, the operator types the one that the refusal offers."""
+        answer = self.scene.enter_state()
+        if answer and answer.status not in (0, PENDING):
+            for words in reading.commands(answer.errors)[:1]:
+                answer = self.scene.change(shlex.join(reading.with_number(words, 0)))
+        if answer:
+            self.collect(answer.text, f"`{answer.question}`", is_remedy=True)
+        return answer
+
+    def insist(self, statement, *arguments):
+        while (found := list(statement(*arguments))) and time.monotonic() < self.deadline:
+            time.sleep(2)
+        self.falsehoods += found
+
+    def truth(self):
+        return "the mail waits" if self.waits else "the mail leaves"
+
+    def collect(self, text, source, is_remedy):
+        for words in reading.commands(text):
+            known = self.offers.get(reading.essence(words))
+            if not known or is_remedy > known.is_remedy:
+                self.offers[reading.essence(words)] = Offer(words, source, is_remedy, self.scene.used() + MORE)
+
+    def ask(self, line):
+        answer = self.scene.ask(line)
+        self.collect(answer.text, f"`{line}`", is_remedy=True)
+        return answer
+
+    # The commands
+
+    def questions(self):
+        """By its name, with all that is known of it, and for a sender in the manual's way."""
+        names = [self.scene.name(), self.all_names(), *[f"--sender {SENDER}"] * (self.setup.kind == "sender")]
+        return [f"slotshare explain {name}" for name in names]
+
+    def all_names(self):
+        return f"--sender {SENDER} --address {self.scene.address} {DOMAIN}"
+
+    def explain_is_true(self, question):
+        """An answer says that mail waits if it does, and only then. What it calls used is what the receivers have got."""
+        answer = self.ask(question)
+        line = reading.first_line(answer.text)
+        if answer.status != 0:
+            yield f"`{question}` exits {answer.status}: {answer.errors.strip()}"
+        elif reading.says_waits(line) != self.waits or (reading.SHOUTS.search(line) and not self.waits):
+            yield f"{self.truth()}, but `{question}` says: {line}"
+        elif reading.figures(line, self.scene.measure.most) - {self.used()}:
+            yield f"{self.used()} are used, but `{question}` says: {line}"
+
+    def used(self):
+        return self.scene.used() if self.setup.is_counted else 0
+
+    def json_of_explain_is_true(self):
+        """A member can be refused for a moment, until it has asked for a share."""
+        answer = self.scene.ask(f"slotshare explain --json {self.all_names()}")
+        admits = json.loads(answer.text)["would_admit"] if answer.status == 0 else None
+        if admits == self.waits and (admits or self.setup.hosts == "one"):
+            yield f"{self.truth()}, but `{answer.question}` has would_admit: {json.dumps(admits)}"
+
+    def status_is_true(self):
+        """Its table has the mail that is queued under a limit, and it announces a pause if that holds the mail."""
+        text = self.ask("slotshare status").text
+        if not self.waits and (shout := reading.SHOUTS.search(text)):
+            yield f"{self.truth()}, but `slotshare status` says: {reading.first_line(text[shout.start():])}"
+        if self.waits and self.setup.state == "paused" and not reading.says_waits(reading.first_line(text)):
+            yield f"the mail is paused, but `slotshare status` begins with: {reading.first_line(text)}"
+        rows = json.loads(self.scene.ask("slotshare status --json").text)["mail"]["limits"]
+        queued = max((row["queued"] or 0 for row in rows), default=0)
+        if (queued == 0 and self.waits and self.setup.is_counted) or queued > self.queued():
+            yield f"{self.queued()} messages are queued, but `slotshare status --json` has {queued}"
+
+    def queued(self):
+        return sum(bool(self.scene.missing([sent])) for sent in self.scene.sent)
+
+    def view_of_sender_is_true(self):
+        """What is left can leave, unless a pause or a drain holds it."""
+        answer = self.ask(f"slotshare sender {SENDER}")
+        if answer.status != 0:
+            yield f"`{answer.question}` exits {answer.status}: {answer.errors.strip()}"
+            return
+        most = 0 if self.setup.state == "overridden" else self.scene.measure.most
+        if reading.figures(answer.text, most) != {self.used()}:
+            yield f"{self.used()} of {most} are used, but `{answer.question}` says: {answer.text}"
+        [view] = json.loads(self.scene.ask(f"slotshare sender --json {SENDER}").text)["senders"]
+        found = [(limit["used"], limit["left"]) for limit in view["limits"]], bool(view["pauses"]), view["queue"]["held"]
+        true = [(self.used(), max(0, most - self.used()))], self.setup.state == "paused", self.queued()
+        if found != true:
+            yield f"used and left, paused, and queued are {true}, but `slotshare sender --json` has {found}"
+        if SENDER not in self.scene.ask("slotshare sender").text:
+            yield f"`slotshare sender` does not list {SENDER}"
+
+    def check_is_true(self):
+        """It names a limit as one that cannot apply if that counts none of the mail, and only then."""
+        header = reading.first_line(self.scene.text)
+        for question in "slotshare check", "slotshare postfix check":
+            answer = self.scene.ask(question)
+            warns = any(header in line and reading.CANNOT_APPLY.search(line) for line in (answer.text + answer.errors).splitlines())
+            if warns == self.setup.is_counted:
+                yield (f"{header} counts the mail, but `{question}` says that it cannot" if warns
+                       else f"{header} counts no mail, but `{question}` does not say so")
+
+    # The page. It does not know the routes, so it may announce a pause that a relay defeats.
+
+    def page_is_true(self, page):
+        """Each link opens something. If mail waits, the first link that is not the bystander's leads to what holds it."""
+        overview = page.overview()
+        remedies = self.take_commands(page, overview, is_remedy=True)
+        yield from self.denial(overview)
+        if not self.queued() and reading.COUNTS_WAITING.search(overview.headline):
+            yield f"no mail is queued, but the page says: {overview.headline}"
+
+        row = next((address for text, address in overview.links if not self.scene.is_of_bystander(text + address)), None)
+        links, seen = list(overview.links), set()
+        for text, address in links:
+            if address in seen:
+                continue
+            seen.add(address)
+            view = page.go(address, f"the page's link '{text}' ({address})")
+            links += view.links
+            if reading.FINDS_NOTHING.search(view.headline):
+                yield f"{view.question} leads to: {view.headline}"
+                continue
+            commands = self.take_commands(page, view, is_remedy=address == row)
+            if address == row:
+                remedies += commands
+                yield from self.denial(view)
+        if self.waits and not any(map(reading.is_change, remedies)):
+            yield "the mail waits, but neither the page nor its row has a command that ends that"
+
+    def search_is_true(self, page, name):
+        """It never denies that mail waits, and it finds what is used under the name by which the limit counts."""
+        view = page.search(name)
+        if name not in view.headline and (found := [link for link in view.links if name in link[0]]):
+            view = page.go(found[0][1], view.question)
+        yield from self.denial(view)
+        counts_by_name = self.setup.kind == "sender" or (self.setup.kind in OF_RECEIVERS and self.setup.route == "direct")
+        if name == self.scene.name() and counts_by_name:
+            self.take_commands(page, view, is_remedy=True)
+            most = self.scene.measure.most
+            if self.setup.state in ("room", "full", "used up") and self.used() not in reading.figures(view.text, most):
+                yield f"{self.used()} of {most} are used, but {view.question} does not show that: {view.headline}"
+
+    def denial(self, view):
+        if self.waits and reading.DENIES.search(view.headline):
+            yield f"the mail waits, but {view.question} says: {view.headline}"
+
+    def take_commands(self, page, view, is_remedy):
+        text = "\n".join(page.commands_with(self.scene.used() + MORE))
+        self.collect(text, view.question, is_remedy)
+        return reading.commands(text)
+
+    # The commands that the answers print
+
+    def follow_questions(self):
+        """An answer's `explain` is as true as the operator's own."""
+        done = set()
+        while todo := [(key, offer) for key, offer in self.offers.items() if key not in done and not reading.is_change(offer.words)]:
+            key, offer = todo[0]
+            done.add(key)
+            line = shlex.join(offer.words)
+            if offer.is_remedy and offer.words[1] == "explain" and not self.scene.is_of_bystander(line):
+                if line not in self.questions():
+                    self.insist(self.explain_is_true, line)
+            elif (answer := self.scene.ask(line)).status != 0:
+                self.falsehoods.append(f"{offer.source} offers `{line}`, which exits {answer.status}: {answer.errors.strip()}")
+
+    def follow_changes(self):
+        """A remedy is typed in the state in which it was printed. Commands for other limits only have to be accepted."""
+        changes = sorted((offer for offer in self.offers.values() if reading.is_change(offer.words)), key=lambda offer: not offer.is_remedy)
+        for index, offer in enumerate(changes):
+            if index > 0:
+                self.scene.undo()
+            if index > 0 and offer.is_remedy:
+                self.restore()
+            self.falsehoods += (f"{offer.source} offers {what}" for what in self.change_does_what_it_says(offer))
+
+    def restore(self):
+        self.enter_state()
+        if self.waits and not self.scene.try_mail(should_wait=True):
+            raise Stuck("the limit does not hold mail again after `slotshare override clear --all`")
+
+    def change_does_what_it_says(self, offer):
+        """It is accepted. One that is offered for mail that waits lets it leave, and a new limit admits that much and no more."""
+        scene, number = self.scene, self.scene.used() + MORE if offer.is_remedy else offer.number
+        answer = scene.change(shlex.join(reading.with_number(offer.words, number)))
+        if answer.status not in (0, PENDING):
+            yield f"`{answer.question}`, which exits {answer.status}: {answer.errors.strip()}"
+            return
+        sets = "set" in offer.words
+        if not offer.is_remedy or (sets and self.waits and self.setup.state in ("paused", "drained")):
+            return
+        if self.waits and not scene.mail_leaves(self.settle_s):
+            yield f"`{answer.question}`, after which the mail still waits"
+        elif sets and self.setup.is_counted and reading.option(offer.words, "--rate") == scene.measure.rate:
+            scene.use(number)
+            if not scene.try_mail(should_wait=True):
+                yield f"`{answer.question}`, after which more than {number} are admitted"

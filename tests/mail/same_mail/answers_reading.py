@@ -1,0 +1,61 @@
+# SPDX-License-Identifier: MIT
+"""What an operator takes from an answer: whether mail waits, how much is used, and what to type. All that the drawn answers know of
+the wording is here."""
+
+import re
+import shlex
+
+WAITS = re.compile(r"(?<!not )(?<!never )\b(waits?|waiting|paused|stopped|used up|is full|at its limit)\b", re.I)
+SHOUTS = re.compile(r"(?<!NOT )(?<!not )\b(WAITS?|PAUSED|STOPPED)\b")
+DENIES = re.compile(r"\b(no mail|nothing)\b[^;:\n]*?\b(waits|is waiting)\b", re.I)
+COUNTS_WAITING = re.compile(r"\b[1-9]\d* messages?\b[^;:\n]*\bwaits?\b")
+FINDS_NOTHING = re.compile(r"\bis called\b|\bnot found\b|\bno such\b|\bno current\b|\bnothing is (known|counted)\b", re.I)
+CANNOT_APPLY = re.compile(r"(not|never) (appl|count|limit)|\brelay\b", re.I)
+COMMAND = re.compile(r"""(?P<quote>['`])?\b(?P<command>slotshare\ (?:override\ +(?:set|clear)|resume|explain|sender)\b
+                         (?(quote)[^'`\n]*|[^;\n]*))""", re.X)
+NUMBER = re.compile(r"NUMBER|N|LIMIT|[1-9]\d*")
+OF_NO_EFFECT = ("--for", "--reason")  # on the mail of the next minutes
+
+
+def first_line(text):
+    return text.partition("\n")[0]
+
+
+def says_waits(line):
+    """line: NAME: VERDICT: CAUSE; FURTHER CLAUSES"""
+    verdict = ": ".join(line.partition(";")[0].split(": ")[:2])
+    return bool(WAITS.search(DENIES.sub("", verdict)))
+
+
+def figures(text, limit):
+    """Return each N of "N of LIMIT"."""
+    return {int(used) for used in re.findall(rf"\b(\d+) of {limit}\b", text)}
+
+
+def commands(text):
+    """Return the words of each command that an operator could paste."""
+    return [shlex.split(found["command"].rstrip(". ")) for found in COMMAND.finditer(text)]
+
+
+def is_change(words):
+    return words[1] in ("override", "resume")
+
+
+def option(words, name):
+    return words[words.index(name) + 1] if name in words else ""
+
+
+def with_number(words, number):
+    """Fill in the placeholders of a command, or replace the number that it suggests."""
+    def filled(before, word):
+        if before == "--for":
+            return "1h"
+        return str(number) if NUMBER.fullmatch(word) and not before.startswith("--") else word
+
+    return [filled(before, word) for before, word in zip(["", *words], words)]
+
+
+def essence(words):
+    """Return what is the same for commands that do the same."""
+    pairs = zip(["", *words], with_number(words, 1))
+    return frozenset(word for before, word in pairs if word not in OF_NO_EFFECT and before not in OF_NO_EFFECT)
