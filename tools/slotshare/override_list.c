@@ -83,11 +83,13 @@ static void add_uncommitted_changes(json_t *list, const json_t *status) {
     json_t *overrides = json_object_get(list, "overrides");
     json_t *drained = json_object_get(list, "drained");
 
-    /* The override of a single counter needs no commit. */
+    /* To lower a single counter needs no commit. */
     size_t i;
     json_t *item;
     json_array_foreach(json_object_get(changes, "overrides"), i, item) {
-        if (!list_has_change(overrides, item) && json_object_get(item, "counter") == NULL) {
+        const bool needs_commit =
+            json_object_get(item, "counter") == NULL || field_is_true(item, "raise");
+        if (needs_commit && !list_has_change(overrides, item)) {
             json_t *copy = json_copy(item);
             (void)json_object_set(copy, "waits_for", waits_for);
             (void)json_array_append_new(overrides, copy);

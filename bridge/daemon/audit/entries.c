@@ -55,7 +55,7 @@ static bool has_stamp(const struct conf_override *override) {
 }
 
 static bool is_throttle(const struct conf_override *override) {
-    return override->counter[0] != '\0' && !conf_override_is_pause(override);
+    return override->counter[0] != '\0' && !conf_override_is_pause(override) && !override->is_raise;
 }
 
 static enum override_origin origin_of_override(const struct conf_override *override) {

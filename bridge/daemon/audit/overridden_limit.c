@@ -19,7 +19,7 @@ static int32_t find_overridden_limit(const struct conf *conf, struct ruleset rul
     const struct conf_limit *found = section_find(conf, conf->limits, &wanted);
 
     daemon_audit_format_counter_name(override, counter);
-    if (found != NULL) {
+    if (found != NULL && !override->is_raise) {
         return found->limit;
     }
     if (rules.size > 0 && ruleset_resolve_counter(&rules, counter, &match) == SLOTSHARE_OK) {

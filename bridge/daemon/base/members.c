@@ -48,6 +48,18 @@ const char *daemon_version_mismatch_hint(const struct daemon *daemon, const stru
            "upgrade this host";
 }
 
+const struct member *daemon_member_without_raises(const struct daemon *daemon) {
+    /* Upgrade from 0.10.0: it computes another digest, so a raise would block every commit. */
+    enum { FIRST_RELEASE_WITH_RAISES = 11000 };
+
+    daemon_each_member(daemon, member) {
+        if (!member->self && member->release < FIRST_RELEASE_WITH_RAISES) {
+            return member;
+        }
+    }
+    return NULL;
+}
+
 bool daemon_member_state(const struct daemon *daemon, const char *name,
                          struct core_member_state *out) {
     return core_member_state(daemon->core, name_hash_text(name), out);

@@ -182,7 +182,7 @@ static void list_overrides(struct daemon *daemon) {
 
     for (uint32_t i = 0; i < changes->overrides && i < CONF_OVERRIDES_CAPACITY; i++) {
         const struct conf_override *override = &changes->override[i];
-        const bool is_throttle = override->counter[0] != '\0';
+        const bool is_throttle = override->counter[0] != '\0' && !override->is_raise;
         if (override->over || conf_override_is_pause(override)) {
             continue;
         }

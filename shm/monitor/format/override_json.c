@@ -39,7 +39,7 @@ json_t *override_json(const struct conf_override *override) {
     }
 
     /* clang-format off */
-    return json_pack("{s:o, s:s, s:i, s:I, s:o*, s:o*, s:o*, s:o*}",
+    return json_pack("{s:o, s:s, s:i, s:I, s:o*, s:o*, s:o*, s:o*, s:o*}",
                      "of", text_to_json_string(conf_override_format_target(override, section)),
                      "scope", slotshare_scope_name(override->scope),
                      "limit", (int)override->limit,
@@ -47,6 +47,7 @@ json_t *override_json(const struct conf_override *override) {
                      "user", text_json_if_nonempty(override->note.user),
                      "reason", text_json_if_nonempty(override->note.reason),
                      "lowered", throttle_cause_json(override),
+                     "raise", override->is_raise ? json_true() : NULL,
                      "counter", text_json_if_nonempty(counter));
     /* clang-format on */
 }

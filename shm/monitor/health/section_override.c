@@ -18,6 +18,9 @@ void problem_add_section_override_note(struct problem_list *out,
 
     name_of_section_counter(override->scope, override->binding, override->name, override->option,
                             counter);
+    if (override->is_raise) {
+        memcpy(counter, override->counter, sizeof counter);
+    }
     if (override->limit >= 0) {
         (void)snprintf(limit_text, sizeof limit_text, "%d", override->limit);
     }

@@ -85,10 +85,8 @@ class Override(Case):
         file = self.config('[limit "rate"]\ndomains = a.test\nmessage_rate = 300/min\n'
                            '[limit "both"]\ndomains = b.test\nmessage_rate = 300/min\nconnections = 5\n')
         self.assertEqual(self.take("--config", file, *NAMES), 0)
-        self.assertIn("To change the rate, clear the override, and set a new one with --rate messages",
-                      self.done("set", "10", "--limit", "rate", "--for", "1h"))
-
-        self.done("clear", "--limit", "rate")
+        self.assertIn("    slotshare override set 10 --limit rate --rate messages --for 1h\n",
+                      self.call(SLOTSHARE, "override", "set", "10", "--limit", "rate", "--for", "1h")[2])
         self.assertNotIn("--rate", self.done("set", "10", "--limit", "rate", "--rate", "messages", "--for", "1h"))
         self.assertEqual([c["limit"] for c in self.explain("--domain", "a.test")["counters"]], [-1, 10])  # connections, messages
 
@@ -104,7 +102,7 @@ class Override(Case):
         for domain in ("node.test", "unlimited.test"):
             self.assertNotIn("--rate", self.done("set", "5", "--domain", domain, "--for", "1h"))
 
-        self.assertIn("--rate recipients", self.done("set", "5", "--domain", "mixed.test", "--for", "1h"))
+        self.assertIn("--rate recipients", self.call(SLOTSHARE, "override", "set", "5", "--domain", "mixed.test", "--for", "1h")[2])
         self.done("set", "5", "--domain", "mixed.test", "--rate", "recipients", "--for", "1h")
 
     def test_it_counts_open_connections_and_keeps_the_limit_of_the_file(self):

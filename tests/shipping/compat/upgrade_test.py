@@ -13,6 +13,8 @@ from kit.paths import BUILD
 
 LIMIT, QUOTA, HELD = 12, 300, 75
 CONNECTIONS = f'[host "mx.example.com"]\nconnections = {LIMIT}\n'
+EACH = '[limit "each"]\ncount_per = sender\nsenders = bob carl\nrecipient_rate = 10/s\n'
+RAISE = "override", "set", "20", "--sender", "bob", "--for", "1h", "--wait", "20"
 
 
 class Upgrade(Case):
@@ -43,7 +45,7 @@ class Rolling(Upgrade):
     def setUp(self):
         super().setUp()
         self.cluster.options = "session = 4\ndrain = 2\n"
-        first = self.old_host("mta1", CONNECTIONS + f'[host "quota.example"]\nrecipient_rate = {QUOTA}/day\n')
+        first = self.old_host("mta1", CONNECTIONS + EACH + f'[host "quota.example"]\nrecipient_rate = {QUOTA}/day\n')
         self.invitation = self.found(first)
         self.hosts = [first, self.add(self.old_host("mta2"), self.invitation), self.add(self.old_host("mta3"), first.invite())]
         self.workers = [self.cluster.worker(index) for index in range(3)]
@@ -93,7 +95,9 @@ class Rolling(Upgrade):
             if index == 0:
                 self.expect_obeyed(host)
                 self.expect_obeyed(self.hosts[2])
+                wait_for("the refusal of a raise", lambda host=host: "too old" in host.ask(*RAISE)[2])
 
+        self.do(self.hosts[0], *RAISE)
         self.use_quota(self.hosts[0], QUOTA - 90)
         self.assertEqual([self.sends(host, "--host", "quota.example", wait=1) for host in self.hosts], [False] * 3)
         for log in Path(self.cluster.directory).glob("*.log*"):
