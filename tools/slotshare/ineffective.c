@@ -18,12 +18,13 @@
 #include <stdlib.h>
 #include <string.h>
 #include <strings.h>
+#include <sysexits.h>
 
 #include "conf/base/parser.h"
 #include "shm/monitor/suggested_command.h"
 #include "tools/slotshare/commands.h"
-#include "tools/slotshare/relay.h"
-#include "tools/slotshare/subprocess.h"
+#include "tools/slotshare/routes.h"
+#include "tools/slotshare/server_query.h"
 
 /* Return whether this host's mail server uses the segment. One in a private directory is not the
  * mail server's, unless MAIL_CONFIG names a private Postfix, too. */
@@ -33,14 +34,9 @@ static bool concerns_mail_server(void) {
 
 /* ---- behind a relay ---- */
 
-/* Find the relay of Postfix, and return false if it has none. The relay is relayhost, or else
- * the next hop of default_transport or of "*" in a table, which is found as the route of a
- * domain that no table lists. */
+/* Find the usual relay of Postfix, and return false if it has none. */
 static bool find_postfix_relay(struct relay *out) {
-    if (!query_postfix_relayhost(out)) {
-        query_postfix_route("unlisted.invalid", /* sender = */ "", out);
-        out->is_certain = false; /* a table can have routes for other domains */
-    }
+    *out = routes_find_one(ROUTES_OF_POSTFIX, UNLISTED_DOMAIN, /* sender = */ "");
     return out->name[0] != '\0';
 }
 
@@ -126,30 +122,35 @@ static bool has_provider_limits(const struct conf *conf) {
     return found;
 }
 
-/* Warn if the file relies on the providers' list, but Exim sends through smarthosts that have no
- * limit of their own. */
+/* The smarthosts of Exim that have no limit of their own. */
+struct unlimited_smarthosts {
+    const struct conf *conf;
+    char names[1024]; /* separated by commas */
+};
+
+static void note_smarthost(const struct next_hop *hop, void *data) {
+    struct unlimited_smarthosts *found = data;
+    const size_t length = strlen(found->names);
+
+    if (!limits_connections_of_host(found->conf, hop->relay.name)) {
+        (void)snprintf(found->names + length, sizeof found->names - length, "%s%s",
+                       length > 0 ? ", " : "", hop->relay.name);
+    }
+}
+
+/* Warn if the file relies on the providers' list, but Exim sends through such smarthosts. */
 static void warn_of_unlimited_smarthosts(const struct conf *conf) {
-    enum { SMARTHOSTS_MAX = 5 }; /* Exim's hosts_max_try */
+    struct unlimited_smarthosts found = {.conf = conf};
     if (!has_provider_limits(conf)) {
         return;
     }
 
-    struct relay relays[SMARTHOSTS_MAX];
-    char names[SMARTHOSTS_MAX * (sizeof relays[0].name + sizeof ", ")] = "";
-    char *end = names;
-    const size_t count = query_exim_smarthosts(relays, SMARTHOSTS_MAX);
-    for (size_t i = 0; i < count; i++) {
-        if (!limits_connections_of_host(conf, relays[i].name)) {
-            end = stpcpy(end, end > names ? ", " : "");
-            end = stpcpy(end, relays[i].name);
-        }
-    }
-
-    if (end > names) {
+    (void)routes_visit_next_hops(ROUTES_OF_EXIM, note_smarthost, &found);
+    if (*found.names != '\0') {
         print_line(stderr,
                    "warning: Exim sends mail through %s. The providers' limits do not apply to it.",
-                   names);
-        suggest_limit_for_relay("hosts", names);
+                   found.names);
+        suggest_limit_for_relay("hosts", found.names);
     }
 }
 
@@ -157,26 +158,31 @@ static void warn_of_unlimited_smarthosts(const struct conf *conf) {
  */
 struct other_routes {
     const struct conf *conf;
-    bool *reaches; /* for each limit of `conf`: it applies to some next hop */
+    bool *reaches;         /* for each limit of `conf`: it applies to some next hop */
+    bool direct_has_hosts; /* assume that a domain which bypasses the relay has any MX hosts */
 };
 
-static void note_next_hop(const struct relay *hop, void *data) {
+static void note_next_hop(const struct next_hop *hop, void *data) {
     const struct other_routes *routes = data;
+    struct relay relay = hop->relay;
+
+    /* The transport of such a domain is often a local one. */
+    if (hop->is_direct) {
+        relay.is_host = !routes->direct_has_hosts;
+    }
     for (size_t i = 0; i < routes->conf->limits; i++) {
-        routes->reaches[i] |= !misses_relay(routes->conf, &routes->conf->limit[i], hop);
+        routes->reaches[i] |= !misses_relay(routes->conf, &routes->conf->limit[i], &relay);
     }
 }
 
 /* Warn if some limit applies neither to the relay nor to any other route. The warning names one
  * example, by preference the operator's own limit that is last in the files. */
 static void warn_of_limits_behind_relay(const struct conf *conf, const struct relay *relay) {
-    struct other_routes routes = {conf, calloc(conf->limits + 1, sizeof(bool))};
+    struct other_routes routes = {.conf = conf, .reaches = calloc(conf->limits + 1, sizeof(bool))};
     if (routes.reaches == NULL) {
         return;
     }
-    if (!relay->is_certain) {
-        visit_postfix_next_hops(note_next_hop, &routes);
-    }
+    (void)routes_visit_next_hops(ROUTES_OF_POSTFIX, note_next_hop, &routes);
 
     const struct conf_limit *newest = NULL; /* the last in the files, so probably added last */
     bool misses_provider_limit = false;
@@ -203,6 +209,48 @@ static void warn_of_limits_behind_relay(const struct conf *conf, const struct re
     } else if (misses_provider_limit) {
         warn_of_relay(conf, relay, "those of the providers");
     }
+}
+
+/* This fails a check, so it must be certain. Another member of a cluster, a table that cannot be
+ * listed, or the program behind a binding can have the mail of such a limit. */
+static void print_defeated_limits(const struct conf *conf, const struct relay *relay) {
+    struct other_routes routes = {
+        .conf = conf, .reaches = calloc(conf->limits + 1, sizeof(bool)), .direct_has_hosts = true};
+    char header[CONF_SECTION_TEXT], last[CONF_SECTION_TEXT] = "";
+
+    const bool is_certain = routes.reaches != NULL && !conf->clustered &&
+                            routes_visit_next_hops(ROUTES_OF_POSTFIX, note_next_hop, &routes);
+    for (size_t i = 0; is_certain && i < conf->limits; i++) {
+        const struct conf_limit *limit = &conf->limit[i];
+        const bool is_defeated = limit->limit >= 0 && !routes.reaches[i] &&
+                                 !conf_line_is_in_provider_list(conf, limit->line) &&
+                                 section_matches_name(conf, limit, PART_BINDING, NULL);
+
+        /* A section has an element for each of its limits. */
+        if (is_defeated && strcmp(section_format_header(limit, header), last) != 0) {
+            print_line(stdout,
+                       "Postfix does not obey %s, because it sends that mail through %s. Limit the "
+                       "relay instead, or see \"With a relay\" in docs/mta/postfix.md",
+                       header, relay->name);
+            memcpy(last, header, sizeof last);
+        }
+    }
+    free(routes.reaches);
+}
+
+int list_limits_behind_relay(const char *path) {
+    struct conf_errors errors = {0};
+    struct conf *conf = NULL;
+    struct relay relay;
+
+    (void)conf_load(path, &conf, &errors);
+    conf_errors_free(&errors);
+    if (conf != NULL && find_postfix_relay(&relay)) {
+        print_defeated_limits(conf, &relay);
+    }
+
+    conf_free(conf);
+    return command_flush_stdout("slotshare", server_query_has_given_up() ? EX_TEMPFAIL : EX_OK);
 }
 
 /* Return the file's [limit] that an override names, or else the override's own section. */
@@ -347,24 +395,20 @@ void warn_of_rate_delays(void) {
         return;
     }
 
-    pid_t child;
-    FILE *settings = subprocess_open((const char *const[]){"postconf", "-nx", NULL}, &child);
-    if (settings == NULL) {
-        return;
-    }
-
-    char line[1024];
-    while (fgets(line, sizeof line, settings) != NULL) {
+    char *settings = server_query((const char *const[]){"postconf", "-nx", NULL}, /* input = */ "",
+                                  /* has_succeeded = */ NULL);
+    for (char *rest = settings; rest != NULL;) {
+        const char *line = strsep(&rest, "\n");
         const char *match = strstr(line, suffix);
         if (match != NULL && strtol(match + strlen(suffix), NULL, 10) > 0) {
             print_line(stderr,
-                       "warning: Postfix has %.*s. It also waits that long after each message that "
+                       "warning: Postfix has %s. It also waits that long after each message that "
                        "a limit defers, so held mail delays other mail. If that transport sends by "
                        "SMTP, write a message_rate instead, and run:",
-                       (int)strcspn(line, "\n"), line);
+                       line);
             print_line(stderr, "    postconf -X %.*s && postfix reload", (int)strcspn(line, " "),
                        line);
         }
     }
-    (void)subprocess_close(settings, child);
+    free(settings);
 }

@@ -13,5 +13,10 @@ void warn_of_ineffective_limits(const struct conf *conf);
 void warn_of_ineffective_override(const struct conf *conf, const struct conf_override *override,
                                   const struct slotshare_section *names);
 
+/** `slotshare __behind_relay FILE`, for `slotshare postfix check`: print a line for each of the
+ * operator's own limits that Postfix's relay certainly defeats.
+ * @return the exit status; EX_TEMPFAIL: Postfix has not answered in time */
+int list_limits_behind_relay(const char *path);
+
 /** Name each _rate_delay in Postfix's main.cf that is not 0. */
 void warn_of_rate_delays(void);

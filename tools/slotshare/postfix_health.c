@@ -4,9 +4,9 @@
  * into the list of problems.
  *
  * Each prints a JSON array of entries with the texts "what", "about", "cost", "advice" and
- * "command", and the flags "is_critical" and "is_stuck". The list may have the same problem
- * already from the holder, which is the service that holds slots for the mail server (for
- * Postfix, the watcher). So duplicates and vaguer reports are dropped.
+ * "command", and the flags "is_critical", "is_stuck" and "is_unanswered". The list may have the
+ * same problem already from the holder, which is the service that holds slots for the mail server
+ * (for Postfix, the watcher). So duplicates and vaguer reports are dropped.
  */
 #include "tools/slotshare/postfix_health.h"
 
@@ -16,6 +16,7 @@
 
 #include "shm/monitor/bridge_reply.h"
 #include "shm/monitor/health/host.h"
+#include "tools/slotshare/server_query.h"
 #include "tools/slotshare/subprocess.h"
 
 /* Return whether the list has this warning of the watcher. The watcher reports its warnings itself,
@@ -49,7 +50,14 @@ static bool is_redundant(const json_t *entry, const struct problem_list *problem
 
 static void add_problems_of_mail_server(const char *server, bool lacks_segment,
                                         struct problem_list *out) {
+    if (server_query_has_given_up()) {
+        return;
+    }
+
     json_t *entries = subprocess_ask_own_command(server, "__problems");
+    if (field_is_true(json_array_get(entries, 0), "is_unanswered")) {
+        server_query_give_up();
+    }
 
     /* As root, the subcommand has asked the holder, so its answer replaces the one in the list. */
     const bool is_on = problem_list_find(out, server, out->node, PROBLEM_NOT_ON) == NULL;

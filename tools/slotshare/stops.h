@@ -10,7 +10,16 @@
 #include "shm/monitor/snapshot.h"
 #include "tools/slotshare/bridge_client.h"
 
-/** Print a line for each element of pauses_read(), and how to end one. @return false: none */
+#define GAP_RELAY "relay"         /**< the cause of a gap: a relay hides the receiver */
+#define GAP_NO_ANSWER "no-answer" /**< the mail server has not said in time whether one does */
+
+/** Return the first of the "gaps" of a pause or a host that has this cause; NULL: none has. */
+const json_t *stops_find_gap(const json_t *owner, const char *cause);
+
+/** Return the words before a pause that has its "gaps" (pause/relays.h), such as "PAUSED: ". */
+const char *stops_verdict_on_pause(const json_t *pause);
+
+/** Print each element of pauses_read() with its "gaps", and how to end one. @return false: none */
 bool stops_print_pauses(const struct bridge_client *client, FILE *out, const json_t *pauses);
 
 /** The same for the pauses that the segment has now. */

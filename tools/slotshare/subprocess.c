@@ -8,23 +8,25 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-/* In the child: execute the program whose argument vector is `data`. Return only if that fails. */
-static int exec_from_path_or_sbin(const void *data) {
-    char *const *arguments = data;
+int subprocess_exec(const char *const *arguments, int input) {
     char path[PATH_MAX];
 
     const int dev_null = open("/dev/null", O_RDWR | O_CLOEXEC);
-    (void)dup2(dev_null, STDIN_FILENO);
+    (void)dup2(input >= 0 ? input : dev_null, STDIN_FILENO);
     (void)dup2(dev_null, STDERR_FILENO);
 
     (void)snprintf(path, sizeof path, "/usr/sbin/%s", arguments[0]);
-    (void)execvp(arguments[0], arguments);
-    (void)execv(path, arguments);
+    (void)execvp(arguments[0], (char *const *)arguments);
+    (void)execv(path, (char *const *)arguments);
     return EXIT_FAILURE;
 }
 
+static int exec_without_input(const void *arguments) {
+    return subprocess_exec(arguments, /* input = */ -1);
+}
+
 FILE *subprocess_open(const char *const *arguments, pid_t *child) {
-    return subprocess_fork(exec_from_path_or_sbin, arguments, child);
+    return subprocess_fork(exec_without_input, arguments, child);
 }
 
 FILE *subprocess_fork(int (*run)(const void *data), const void *data, pid_t *child) {

@@ -15,6 +15,11 @@ FILE *subprocess_open(const char *const *arguments, pid_t *child);
 /** Like subprocess_open(), for a function of ours. Its result is the exit status of the child. */
 FILE *subprocess_fork(int (*run)(const void *data), const void *data, pid_t *child);
 
+/** In such a child: execute a program from PATH or /usr/sbin, and discard its errors.
+ * @param input  a descriptor for its standard input; -1: none
+ * @return an exit status, only if that fails */
+int subprocess_exec(const char *const *arguments, int input);
+
 /** Close its output, and wait for its end. @return false: it has failed */
 bool subprocess_close(FILE *output, pid_t child);
 

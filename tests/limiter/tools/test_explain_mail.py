@@ -7,6 +7,7 @@ import shlex
 import time
 import unittest
 
+from kit import route_programs
 from kit.holder_report import reporting
 from kit.support import COUNTER, FULL, HOST, SLOTSHARE, Case, eventually, own_network, serve_dns
 from test_senders import EACH, SendersCase
@@ -134,8 +135,7 @@ class Waiting(Case):
         self.make_segment(limits)
         self.environment["PATH"] = f"{self.folder}:{os.environ['PATH']}"
         self.environment |= {"transport_maps": "hash:/map", "default_transport": "smtp", **settings}
-        for program, script in (("postconf", 'shift; for name; do printenv "$name" || echo; done'),
-                                ("postmap", f"[ \"$2\" = '{entry[0]}' ] && echo '{entry[1]}'")):
+        for program, script in ("postconf", route_programs.POSTCONF), ("postmap", route_programs.postmap(dict([entry]))):
             os.chmod(self.write(program, f"#!/bin/sh\n{script}\n"), 0o755)
         hosts = {"far.example": ["mx.far.example"], "near.example": ["mx.near.example"]}
         server = serve_dns({"mx": hosts}, self.addCleanup)
@@ -189,8 +189,8 @@ class Waiting(Case):
 
     def test_only_domains_of_the_transport_map_bypass_the_relay(self):
         far, near, unknown = self.behind_relay("limit:other", "near.example", "smtp:")
-        self.assertRegex(far, RELAYED)
-        self.assertRegex(unknown, RELAYED)
+        self.assertRegex(far, RELAYED.replace("probably", "Postfix"))
+        self.assertRegex(unknown, RELAYED.replace("probably", "Postfix"))
         self.assertEqual(near, "near.example: no limit applies")
 
     def test_a_transport_map_covers_subdomains(self):
@@ -200,6 +200,7 @@ class Waiting(Case):
         self.assertRegex(self.behind_relay("limit:relay", "*", "slow:[relay.example]:587")[0], RELAYED.replace("probably", "Postfix"))
 
     def test_mail_under_the_limit_of_a_domain_has_bypassed_the_relay(self):
+        self.environment["sender_dependent_relayhost_maps"] = "hash:/senders"
         self.assertRegex(self.behind_relay("limit:far")[0], '"far".*through relay.example has other limits')
 
 

@@ -6,6 +6,7 @@ import os
 import re
 import unittest
 
+from kit import route_programs
 from kit.support import FULL, SLOTSHARE, Case
 
 PARTNER = '[limit "partner"]\ndomains = partner.example\nconnections = 3\n'
@@ -37,7 +38,8 @@ class Ineffective(Case):
     def test_the_next_hop_of_the_default_transport_is_a_relay(self):
         for route, warning in (f"smtp:[{RELAY}]:587", f"without another route through {RELAY}"), ("smtp", "^$"), ("error:no mail", "^$"):
             self.postconf("")
-            self.write("postconf", f"#!/bin/sh\ntest $2 != default_transport || echo '{route}'\n")
+            self.write("postconf", f"#!/bin/sh\n{route_programs.POSTCONF}\n")
+            self.environment["default_transport"] = route
             self.assertRegex(self.warnings("check", self.config(PARTNER)), warning)
 
     def test_a_limit_for_another_route_of_the_tables_applies(self):

@@ -6,6 +6,7 @@ import json
 import os
 import pwd
 import re
+import shlex
 import shutil
 import subprocess
 import sys
@@ -20,6 +21,7 @@ from usual_file import CONFIGS
 WRONG, USAGE, UNAVAILABLE, FULL, BAD_CONFIG = 1, 64, 69, 75, 78
 
 NO_CLUSTER = 4  # of 'slotshare check --cluster'
+QUERY_PATIENCE_S = 4  # as in server_query.h
 
 USER = GROUP = "slotshare"
 STATE = "/var/lib/slotshare"
@@ -38,6 +40,11 @@ def run_main(server: str, main: Callable[[list[str]], int]) -> None:
     os.environ.pop("SLOTSHARE_DIR", None)  # the mail server does not get it, and would use another segment
     try:
         sys.exit(main(sys.argv[1:]))
+    except subprocess.TimeoutExpired as error:
+        status, text = UNAVAILABLE, unanswered(error)
+        if is_for_status():
+            print(json.dumps([{"is_unanswered": True, "what": text, "cost": "the mail server's settings and routes are not checked",
+                               "advice": "see what it waits for", "command": shlex.join(error.cmd)}]))
     except Failure as failure:
         status, text = failure.args
     except OSError as error:
@@ -56,15 +63,44 @@ def search_path() -> str:
     return f"{os.environ.get('PATH', '')}:/usr/sbin:/sbin:{BIN}"
 
 
+def is_for_status() -> bool:
+    return sys.argv[1:] == ["__problems"]
+
+
+def unanswered(error: subprocess.TimeoutExpired) -> str:
+    return f"'{' '.join(error.cmd[:2])}' has not answered within {error.timeout:.0f} s"
+
+
 def call(*command: str, **options: Any) -> tuple[int, str]:
     """Return the exit status and what was printed. Of a program that succeeds, leave out the warnings:
     postconf warns each time of any setting that looks wrong."""
+    if is_for_status() and (command[0] == "postconf" or "-bP" in command):
+        options["timeout"] = QUERY_PATIENCE_S
     try:
         done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, encoding="utf-8", errors="replace",
                               check=False, env={**os.environ, "PATH": search_path(), "LC_ALL": "C"}, **options)
     except OSError as error:
         return UNAVAILABLE, f"cannot run {command[0]}: {error.strerror}"
     return done.returncode, (done.stderr or done.stdout if done.returncode else done.stdout).strip()
+
+
+class Tables:
+    """A table of Postfix hangs if its database does. After one has, the command makes no more queries."""
+    have_hung = False
+
+    @classmethod
+    def query(cls, *arguments: str) -> tuple[int, str]:
+        """Run postmap, as call() does."""
+        try:
+            return (UNAVAILABLE, "") if cls.have_hung else call("postmap", *arguments, timeout=QUERY_PATIENCE_S)
+        except subprocess.TimeoutExpired as error:
+            cls.give_up(f"warning: {unanswered(error)}, so this answer lacks what Postfix's tables say")
+            return UNAVAILABLE, ""
+
+    @classmethod
+    def give_up(cls, warning: str) -> None:
+        cls.have_hung = True
+        print(warning, file=sys.stderr)
 
 
 def must(*command: str) -> str:
@@ -191,10 +227,18 @@ def load_limits(config: str, *segment: str) -> None:
 
 def print_warnings(config: str) -> None:
     """Pass on the warnings of `slotshare check`, such as of a limit that can never match."""
-    if config:
+    if config and not Tables.have_hung:
         status, warnings = call("sh", "-c", 'slotshare check "$0" 2>&1 >/dev/null', config)
         if status == 0 and warnings:
             print(warnings, file=sys.stderr)
+
+
+def limits_behind_relay(config: str) -> list[str]:
+    """Return a problem for each limit that Postfix's relay certainly defeats."""
+    status, text = call("slotshare", "__behind_relay", config) if config else (0, "")
+    if status == os.EX_TEMPFAIL:
+        Tables.give_up(text)
+    return text.splitlines() if status == 0 else []
 
 
 def bridge_runs() -> bool:

@@ -24,10 +24,12 @@
 #include "shm/monitor/bypass/detect_bypass.h"
 #include "shm/monitor/format/mail.h"
 #include "shm/monitor/format/tables.h"
+#include "shm/monitor/pauses.h"
 #include "tools/slotshare/bridge_change.h"
 #include "tools/slotshare/bridge_client.h"
 #include "tools/slotshare/commands.h"
 #include "tools/slotshare/override_list.h"
+#include "tools/slotshare/pause/relays.h"
 #include "tools/slotshare/problems.h"
 #include "tools/slotshare/quota_breakdown.h"
 #include "tools/slotshare/status_brief.h"
@@ -281,10 +283,23 @@ static bool print_stopped_mail(const struct bridge_client *client, FILE *out,
     }
 
     stops_read(client, &stops);
+    relays_set_gaps_of_pauses(client, stops.pauses);
     const bool has_pauses = stops_print_pauses(client, out, stops.pauses);
     const bool has_stops = stops_print_summary(out, &stops);
     stops_free(&stops);
     return has_pauses || has_stops;
+}
+
+/* The bridge's note of a pause knows no routes, so give it the verdict of the mail server. */
+static void reword_notes_of_pauses(struct problem_list *problems, const json_t *pauses) {
+    for (struct problem *note = problems->row; note < problems->row + problems->count; note++) {
+        const struct pause_name name = pause_name_of_counter(note->about);
+        const json_t *pause = pauses_find(pauses, &name);
+        if (strcmp(note->kind, PROBLEM_PAUSE) == 0 && pause != NULL) {
+            (void)snprintf(note->what, sizeof note->what, "%s%s", stops_verdict_on_pause(pause),
+                           field_text(pause, "pause"));
+        }
+    }
 }
 
 static void print_long_status(const json_t *status, const json_t *mail,
@@ -384,6 +399,8 @@ static int show_status(const struct settings *settings, struct snapshot *snapsho
 
     const bool is_known = has_segment || problems.count > 0;
     if (settings->json) {
+        relays_set_gaps_of_pauses(client, snapshot->pauses);
+        reword_notes_of_pauses(&problems, snapshot->pauses);
         (void)json_object_set_new(status, "trouble", problems_json(&problems));
         (void)json_object_set(status, "pauses", snapshot->pauses);
         (void)json_object_set(status, "nodes", json_object_get(snapshot->status_file, "cluster"));
@@ -429,7 +446,8 @@ const struct command command_status = {
     .examples = "slotshare status\n"
                 "slotshare status --check",
     .details =
-        "Begins with the pauses ('pauses' in JSON: pause, until, user and reason). Then comes\n"
+        "Begins with the pauses ('pauses' in JSON: pause, until, user, reason, and gaps as in\n"
+        "'slotshare pause --help', if a relay of this host lets the mail leave). Then comes\n"
         "the list of what is wrong in the whole cluster: what, since when, what it costs, and\n"
         "what to type. Only root sees which programs of other users have connections\n"
         "without a slot. In JSON, the list is 'trouble', and 'nodes' is as 'cluster' in\n"

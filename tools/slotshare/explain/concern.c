@@ -84,8 +84,8 @@ static bool relay_has_asked_counter(const struct question *question, const struc
 /* Run Postfix's tools to find the route of the receiver. If Postfix has a relay without brackets,
  * `relay` is one of its MX hosts, so the names cannot be compared. */
 static bool query_whether_postfix_uses_relay(const struct findings *facts, const char *relay) {
-    struct relay route;
-    query_postfix_route(facts->connection.domain, /* sender = */ "", &route);
+    const struct relay route =
+        routes_find_one(ROUTES_OF_POSTFIX, facts->connection.domain, /* sender = */ "");
     return *route.name != '\0' && (!route.is_host || strcmp(route.name, relay) == 0);
 }
 

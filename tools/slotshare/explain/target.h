@@ -8,7 +8,7 @@
 #include "tools/slotshare/commands.h"
 #include "tools/slotshare/limit_source.h"
 #include "tools/slotshare/mx_lookup.h"
-#include "tools/slotshare/relay.h"
+#include "tools/slotshare/routes.h"
 
 struct target {
     const char *text; /**< the operand, as it was typed */

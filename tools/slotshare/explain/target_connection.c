@@ -18,14 +18,16 @@
 #include "conf/base/name.h"
 #include "conf/base/parser.h"
 #include "conf/base/sender.h"
+#include "conf/overrides/pause_name.h"
 #include "shm/monitor/health/list.h"
+#include "shm/monitor/mail/limits.h"
 #include "tools/slotshare/explain/target_counter.h"
 #include "tools/slotshare/explain/waiting.h"
 
 enum { BINDINGS_TRIED_MAX = 64 };
 
 bool target_is_known_host(const struct limits *limits, const struct snapshot *snapshot,
-                          const char *text) {
+                          const char *text, bool by_pause) {
     enum { ASKED, UNLISTED, HOSTS };
     const struct slotshare_connection connection[HOSTS] = {
         [ASKED] = {.host = text}, [UNLISTED] = {.host = ANY_RECEIVER}};
@@ -40,9 +42,9 @@ bool target_is_known_host(const struct limits *limits, const struct snapshot *sn
 
     /* A listed host is under other sections than an unlisted one. */
     for (uint32_t i = 0; i < why[ASKED].count; i++) {
-        if (!is_known) {
-            is_known = i >= why[UNLISTED].count ||
-                       strcmp(why[ASKED].counter[i].section, why[UNLISTED].counter[i].section) != 0;
+        const struct slotshare_limit *limit = &why[ASKED].counter[i];
+        if (by_pause || !counter_is_of_pause(limit->counter)) {
+            is_known |= !limits_have_section(&why[UNLISTED], limit->section);
         }
     }
     if (snapshot == NULL) {
@@ -50,7 +52,9 @@ bool target_is_known_host(const struct limits *limits, const struct snapshot *sn
     }
 
     for (size_t i = 0; i < snapshot->counters; i++) {
-        if (!is_known && name_split_counter(snapshot->counter[i].stat.name, &name)) {
+        const char *counter = snapshot->counter[i].stat.name;
+        if (!is_known && (by_pause || !counter_is_of_pause(counter)) &&
+            name_split_counter(counter, &name)) {
             is_known = name.connection.host != NULL && strcmp(name.connection.host, text) == 0;
         }
     }

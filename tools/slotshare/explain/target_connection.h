@@ -13,9 +13,10 @@ struct search {
     const char *server;              /* the name server; NULL: those of the system */
 };
 
-/** Return whether a section lists the text as an MX host, or a counter has it as one. */
+/** Return whether a section lists the text as an MX host, or a counter has it as one.
+ * @param by_pause  a pause is enough, although it lists each domain as a host, too */
 bool target_is_known_host(const struct limits *limits, const struct snapshot *snapshot,
-                          const char *text);
+                          const char *text, bool by_pause);
 
 /** Set the target's binding and host to those of its most urgent connection.
  * @return the exit status */

@@ -6,9 +6,7 @@
 
 #include "conf/base/name.h"
 #include "shm/monitor/snapshot.h"
-#include "tools/slotshare/relay.h"
-
-enum { SMARTHOSTS_MAX = 16 };
+#include "tools/slotshare/routes.h"
 
 struct search {
     const char *name;
@@ -20,8 +18,8 @@ static void compare_name(struct search *search, const char *name) {
     search->is_found |= name != NULL && strcasecmp(name, search->name) == 0;
 }
 
-static void compare_hop(const struct relay *hop, void *search) {
-    compare_name(search, hop->name);
+static void compare_hop(const struct next_hop *hop, void *search) {
+    compare_name(search, hop->relay.name);
 }
 
 static void search_limits(struct search *search, const struct conf *conf) {
@@ -50,19 +48,6 @@ static void search_counters(struct search *search, const struct bridge_client *c
     segment_reader_close(&reader);
 }
 
-static void search_routes(struct search *search) {
-    struct relay relay[SMARTHOSTS_MAX];
-
-    const size_t smarthosts = query_exim_smarthosts(relay, SMARTHOSTS_MAX);
-    for (size_t i = 0; i < smarthosts; i++) {
-        compare_hop(&relay[i], search);
-    }
-    if (query_postfix_relayhost(relay)) {
-        compare_hop(relay, search);
-    }
-    visit_postfix_next_hops(compare_hop, search);
-}
-
 bool next_hop_is_known(const struct bridge_client *client, const struct conf *conf,
                        const char *name) {
     struct search search = {.name = name};
@@ -71,6 +56,7 @@ bool next_hop_is_known(const struct bridge_client *client, const struct conf *co
         search_limits(&search, conf);
     }
     search_counters(&search, client);
-    search_routes(&search);
+    (void)routes_visit_next_hops(ROUTES_OF_POSTFIX, compare_hop, &search);
+    (void)routes_visit_next_hops(ROUTES_OF_EXIM, compare_hop, &search);
     return search.is_found;
 }

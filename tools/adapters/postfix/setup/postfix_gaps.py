@@ -39,7 +39,7 @@ def results_of_table(table: str) -> str | None:
 
     if kind not in LISTED_TABLES:
         return None
-    status, text = mailserver.call("postmap", "-s", table)
+    status, text = mailserver.Tables.query("-s", table)
     return re.sub(r"(?m)^\S*", "", text) if status == 0 else None
 
 

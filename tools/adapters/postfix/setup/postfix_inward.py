@@ -43,7 +43,7 @@ def listed_domains(value: str) -> Iterator[str]:
 
 def route_of(setup: Setup, domain: str, default: str) -> str:
     for table in words(setup.value("transport_maps")) if domain != UNKNOWN else ():
-        status, route = mailserver.call("postmap", "-q", domain, table)
+        status, route = mailserver.Tables.query("-q", domain, table)
         if status == 0:
             return route
     return default

@@ -1,0 +1,147 @@
+#!/usr/bin/env -S sh -c 'exec "${0%/*}/../../kit/python" "$0" "$@"'
+# SPDX-License-Identifier: MIT
+# Labels: quick
+"""The commands agree on whether a relay carries paused or limited mail off."""
+import json
+import os
+import unittest
+from pathlib import Path
+
+from kit import route_programs
+from kit.holder_report import reporting
+from kit.support import FULL, SLOTSHARE, serve_dns
+from test_pause import PauseCase
+
+RELAY = "smtp.relay.example"
+PARTNER = '[limit "partner"]\ndomains = partner.example\nconnections = 3\n'
+HANGS = "exec sleep 600"
+
+
+class RoutesCase(PauseCase):
+    def program(self, name, script):
+        os.chmod(self.write(name, f'#!/bin/sh\necho {name} >>"{self.path("runs")}"\n{script}\n'), 0o755)
+
+    def begin_with(self, server, **settings):
+        self.begin()
+        self.environment |= {"PATH": f"{self.folder}:{os.environ['PATH']}", "MAIL_CONFIG": self.folder, **settings}
+        self.program("postconf", route_programs.POSTCONF)
+        self.program("postmap", route_programs.postmap({}))
+        self.dns = serve_dns({"mx": {"far.example": ["mx.far.example"], "gmail.com": ["mx.google.com"]}}, self.addCleanup)
+        report = reporting(self.path("slotshare"), server=server)
+        report.__enter__()
+        self.addCleanup(report.__exit__, None, None, None)
+
+    def causes(self, command="status", pause="--to far.example"):
+        pauses = json.loads(self.call(SLOTSHARE, *command.split(), "--json")[1])["pauses"]
+        return [gap["cause"] for one in pauses if one["pause"] == pause for gap in one["gaps"]]
+
+    def all_say(self, is_held, name="far.example", domain="far.example"):
+        self.assertEqual("NOT paused" in self.type(f"pause --to {name}", 0 if is_held else FULL), not is_held)
+        for command in "status", "resume":
+            verdict = "PAUSED" if is_held else "NOT paused on this host"
+            self.assertIn(f"{verdict}: --to {name},", self.type(command))
+        self.assertEqual(self.causes("status", f"--to {name}"), [] if is_held else ["relay"])
+        for command in "status --json", f"explain --server {self.dns} {domain}":
+            text = self.call(SLOTSHARE, *command.split())[1]
+            self.assertEqual("PAUSED" in text, is_held, text)
+
+
+class Postfix(RoutesCase):
+    def setUp(self):
+        super().setUp()
+        self.begin_with("Postfix", relayhost=f"[{RELAY}]:587", default_transport="smtp")
+
+    def table(self, entries, name="hash:/map"):
+        self.environment["transport_maps"] = name
+        self.program("postmap", route_programs.postmap(entries))
+
+    def test_a_relay_hides_a_domain_until_it_is_paused_itself(self):
+        self.all_say(is_held=False)
+        self.follow(self.type("status"), "pause --to")
+        self.all_say(is_held=True)
+        self.assertIn("NOT paused on this host: --to far.example", self.type(f"resume --to {RELAY}"))
+
+    def test_a_relay_hides_a_provider(self):
+        self.all_say(False, "google", "gmail.com")
+
+    def test_a_pause_of_all_mail_holds_the_relay(self):
+        self.type("pause --all-mail")
+        self.all_say(is_held=True)
+
+    def test_tables_choose_the_route(self):
+        for entries, is_held in (({"far.example": "smtp:"}, True), ({".example": "smtp:"}, True), ({"*": "smtp:"}, True),
+                                 ({"near.example": "smtp:"}, False), ({"far.example": ":", "*": "smtp:"}, False),
+                                 ({"far.example": "smtp:[other.example]"}, False)):
+            with self.subTest(entries):
+                self.table(entries)
+                self.all_say(is_held)
+
+    def test_a_pattern_gets_only_the_whole_address(self):
+        self.table({"far.example": "smtp:"}, "regexp:/map")
+        self.all_say(is_held=False)
+
+    def test_the_relay_of_other_mail_can_be_paused(self):
+        self.table({"near.example": "smtp:[other.example]"})
+        self.type("pause --to other.example")
+        self.assertEqual(self.causes(pause="--to other.example"), [])
+
+    def test_another_instance_is_no_relay(self):
+        self.environment |= {"relayhost": "[127.0.0.1]:26", "multi_instance_directories": "/etc/postfix-out"}
+        self.all_say(is_held=True)
+
+    def test_many_pauses_take_no_more_programs_than_one(self):
+        self.table({"near.example": "smtp:"})
+        runs = []
+        for domains in ["far.example"], [f"d{number}.example" for number in range(19)]:
+            for domain in domains:
+                self.type(f"pause --to {domain}", FULL)
+            self.write("runs", "")
+            text = self.type("status")
+            runs.append(Path(self.path("runs")).read_text())
+        self.assertEqual(runs[0], runs[1])
+        self.assertEqual((text.count("NOT paused"), text.count(f"pause --to {RELAY}")), (20, 1))
+
+    def test_a_table_that_hangs_is_asked_once_and_named(self):
+        self.type("pause --to far.example", FULL)
+        self.environment["transport_maps"] = "mysql:/first, mysql:/second"
+        self.program("postmap", HANGS)
+        self.write("runs", "")
+        self.assertRegex(self.type("status"), r"(?s)Postfix has not said within 4 s.*'postmap -q' has not answered")
+        self.assertEqual(Path(self.path("runs")).read_text().count("postmap"), 1)
+        self.assertEqual(self.causes(), ["no-answer"])
+
+    def defeated(self, limits):
+        return self.type(f"__behind_relay {self.config(limits)}")
+
+    def test_only_a_limit_that_certainly_misses_all_mail_fails_the_check(self):
+        self.assertEqual(self.defeated(PARTNER + "message_rate = 3/h\n").count('does not obey [limit "partner"]'), 1)
+        by_host = PARTNER.replace("domains = ", "hosts = mx.")
+        for entries, limits, is_defeated in (({"near.example": "smtp:"}, PARTNER, True), ({"bob@partner.example": "smtp:"}, PARTNER, False),
+                                             ({"partner.example": "smtp:"}, by_host, False), ({".example": "smtp:"}, PARTNER, False),
+                                             ({}, PARTNER + "bindings = app\n", False)):
+            with self.subTest(entries=entries, limits=limits):
+                self.table(entries)
+                self.assertEqual(bool(self.defeated(limits)), is_defeated)
+        self.environment["smtp_fallback_relay"] = "[a.example], [mx.partner.example]:587"
+        self.assertEqual(self.defeated(by_host), "")
+        self.program("postmap", "exit 1")
+        self.assertEqual(self.defeated(PARTNER), "")
+
+
+class Exim(RoutesCase):
+    def setUp(self):
+        super().setUp()
+        self.begin_with("Exim")
+
+    def test_a_router_of_the_operator_hides_a_provider_but_no_domain(self):
+        self.program("exim4", route_programs.exim("manualroute", RELAY))
+        self.all_say(False, "google", "gmail.com")
+        self.all_say(True, "gmail.com", "gmail.com")
+
+    def test_an_mx_host_is_no_relay(self):
+        self.program("exim4", route_programs.exim("dnslookup", "mx.far.example"))
+        self.all_say(True, "google", "gmail.com")
+
+
+if __name__ == "__main__":
+    unittest.main()

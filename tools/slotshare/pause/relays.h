@@ -1,0 +1,25 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/**
+ * Decide whether a relay of this host hides the receiver of a pause. Limits see only a relay's
+ * name, except that Exim also passes the recipients' domain. So such mail leaves, unless some pause
+ * holds the relay itself.
+ */
+#include "tools/slotshare/pause/target.h"
+#include "tools/slotshare/stops.h"
+
+/** Ask the mail server of one of this host's ways of sending, append the gaps (answer.h) of one
+ * pause, and set the way's "relay" to that of the pause's first domain, or to "".
+ * @param handle  of the segment; can be NULL */
+void relays_add_gaps(const struct bridge_client *client, slotshare *handle, json_t *way,
+                     const struct pause_target *target, json_t *gaps);
+
+/** Set "gaps" in each element of pauses_read(), with one question to each mail server. */
+void relays_set_gaps_of_pauses(const struct bridge_client *client, json_t *pauses);
+
+/** Print the pauses that the segment has now, with their gaps. */
+void relays_print_pauses(const struct bridge_client *client, FILE *out);
+
+/** Append the gap that the "relay" in another member's way of sending causes, if any. */
+void relays_add_gap_of_member(const struct bridge_client *client, const json_t *way,
+                              const struct pause_target *target, json_t *gaps);
