@@ -1,6 +1,6 @@
 #!/usr/bin/env -S sh -c 'exec "${0%/*}/../../kit/python" "$0" "$@"'
 # SPDX-License-Identifier: MIT
-"""The slot of a delivery of Exim outlasts a restart of slotshare-socket, for as long as its connection does."""
+"""The slot of a delivery of Exim outlasts a restart of slotshare-socket, and its own process, for as long as its connection does."""
 import multiprocessing
 import os
 import socket
@@ -65,6 +65,23 @@ class RestartTest(Case):
 
     def test_the_transport_has_shut_down_its_side_and_awaits_the_reply(self):
         self.assert_slot_outlasts_restart(os.geteuid(), shuts_down=True)
+
+    def test_a_reused_connection_is_shut_down_by_another_process(self):
+        """With SLOTSHARE_REUSE, the transport that got the slot passes its socket on, and ends."""
+        self.serve()
+        with socket.create_server(("127.0.0.1", 25)) as receiver, socket.create_connection(receiver.getsockname()) as passed:
+            ends = "ends=%s,%d,%s,%d" % (*passed.getsockname(), *passed.getpeername())
+            with multiprocessing.get_context("fork").Pool(1) as delivery:
+                for event in "routed", "host", "tcp:connect", f"smtp:connect {ends}":
+                    self.assertRegex(delivery.apply(ask, (self.path("socket"), f"{WORDS} event={event}")), "^ok")
+            passed.shutdown(socket.SHUT_WR)
+
+            end = time.monotonic() + 4  # longer than the service waits for a connection that no process has
+            while time.monotonic() < end:
+                self.assertFalse(self.is_free())
+                time.sleep(0.2)
+            passed.close()
+            eventually("the slot is free", self.is_free)
 
 
 if __name__ == "__main__":

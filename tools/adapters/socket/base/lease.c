@@ -180,7 +180,8 @@ static bool receiver_still_counts_connection(struct service *service, struct lea
 
     const enum connection_state state = connection_state(&lease->ends);
     if (state == CONNECTION_CLOSING) {
-        return is_recent;
+        return is_recent ||
+               (lease->awaits_reply_after_shutdown && connection_has_process(&lease->ends));
     }
     return state != CONNECTION_GONE;
 }

@@ -60,6 +60,9 @@ struct lease {
     /** When it was over, and when to check its connection next; in ms of service_clock(). */
     int64_t over_at, check_at;
     struct connection_ends ends;
+    /** Its connection is in use even after shutdown(), while a process has it: Exim then awaits its
+     * last replies. Node.js instead keeps such a socket for ever if the receiver hangs. */
+    bool awaits_reply_after_shutdown;
     struct booking booking; /**< the reservation of a message that is yet to be counted */
     uid_t user;
     bool same_netns; /**< its client is in this network namespace */
