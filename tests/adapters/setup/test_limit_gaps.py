@@ -189,10 +189,11 @@ class EximTest(GapCase):
         self.command = importlib.machinery.SourceFileLoader("exim", f"{SLOTSHARE}-exim").load_module()
         self.enterContext(unittest.mock.patch("socket.getaddrinfo", lambda name, *_, **__: [(0, 0, 0, name.replace("smtp.", "pool."))]))
 
-    def said(self, text, routers=(HUBS, DIRECT), interface="", login="", server="", **macros):
+    def said(self, text, routers=(HUBS, DIRECT), interface="", login="", server="", driver="plaintext", **macros):
         transports = {"remote_smtp": {}, "remote_smtp_smarthost": {}, "bulk": {"interface": interface}}
         setup = exim_gaps.Setup({f"SLOTSHARE_{name}": value for name, value in macros.items()}, dict(enumerate(routers)), transports,
-                                {"plain": {"server_set_id": login, "server_condition": server}}, self.command.named_hosts)
+                                {"plain": {"driver": driver, "public_name": "PLAIN", "server_set_id": login, "server_condition": server}},
+                                self.command.named_hosts)
         return self.warnings(text, lambda limits: exim_gaps.gaps(limits, setup))
 
     def test_bindings(self):
@@ -230,9 +231,16 @@ class EximTest(GapCase):
 
     def test_logins_without_a_name(self):
         each = limit("count_per = sender")
-        self.expect((each, {"server": "yes"}, "the authenticator plain, .* count_per = sender Give it the option server_set_id"),
+        self.expect((each, {"server": "yes"}, r"the authenticator plain, .* count_per = sender Set server_set_id = \$auth2 in plain"),
                     (limit("senders = *@shop.example"), {"server": "yes"}, "server_set_id"),
                     (each, {"server": "yes", "login": "$auth2"}, QUIET), (each, {}, QUIET), (limit(), {"server": "yes"}, QUIET))
+
+    def test_drivers_that_have_the_login_in_auth1(self):
+        each = limit("count_per = sender")
+        for driver in "dovecot", "cyrus_sasl":
+            self.expect((each, {"driver": driver}, r"server_set_id = \$auth1 in plain"),
+                        (each, {"driver": driver, "login": "$auth2"}, r"server_set_id = \$auth1 in plain"),
+                        (each, {"driver": driver, "login": "$auth1"}, QUIET))
 
     def test_a_smarthost_among_the_domains(self):
         self.expect((limit("domains = smtp.relay.example"), {"routers": (SMARTHOST,)}, ": smtp.relay.example Write them into hosts"),
