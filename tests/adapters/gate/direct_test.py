@@ -3,6 +3,8 @@
 """The gate leaves a program's connection alone: its path, its timers, its end, and over restarts of the gate."""
 import array
 import contextlib
+import itertools
+import json
 import os
 import re
 import select
@@ -17,7 +19,7 @@ import time
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 
-from kit.gate.case import CLIENT, GREETING, MX, Case, burst, connect, limit, send
+from kit.gate.case import CLIENT, COUNTER, GREETING, MX, Case, burst, connect, limit, send
 from kit.gate.internet import PATIENCE, SKIPPED, Host, Network, enter, eventually, kill_children
 from kit.paths import SOURCE
 
@@ -240,7 +242,7 @@ class Path(Case):
             self.assertEqual(done.returncode, 0, done.stdout)
 
     def test_the_manual_saves_the_firewall_without_the_gate(self) -> None:
-        with open(SOURCE / "docs/mta/gate.md", encoding="utf-8") as manual:
+        with open(SOURCE / "docs/reference/gate.md", encoding="utf-8") as manual:
             command = next(line.strip() for line in manual if line.startswith("    nft list ruleset"))
         self.host.shell("nft 'table inet own { chain c { type filter hook input priority 0; tcp dport 23 drop; }; }'")
         own = self.host.shell("nft list ruleset")
@@ -252,7 +254,7 @@ class Path(Case):
         self.host.container()
         for options in ((), ("--relay",)):
             gate = self.host.gate("--except-from", "2,10.9.0.0/16", "--except-to", "10.8.0.1,fd00:8::/64", "--ports", "26,27", *options)
-            self.assertNotRegex(self.host.shell("nft list table inet slotshare_gate"), r"\{.*\}|\t(set|map) ")
+            self.assertNotRegex(self.rules_of_gate(), r"\{.*\}|\t(set|map) ")
             gate.terminate()
             gate.wait(PATIENCE)
 
@@ -262,11 +264,9 @@ class Path(Case):
         for options in ((), ("--relay",)):
             gate = self.host.gate(*options)
             burst([self.host])
-            saved = self.host.shell("nft list ruleset 2>/dev/null")
+            saved = self.saved_firewall()
             gate.terminate()
             gate.wait(PATIENCE)
-            if self.host.call("nft", "--check", "table ip t { chain c { queue; }; }")[0] != 0:  # the kernel has only xt_NFQUEUE
-                saved = re.sub(r"(?m) (queue (num|to) \d+|xt target .*|# xt_NFQUEUE)$", "", saved)
             booted = Host(self.stack, limit(2))
             with booted.inside():
                 subprocess.run(["nft", "-f", "/dev/stdin"], input=saved, text=True, check=True)
@@ -275,6 +275,46 @@ class Path(Case):
             eventually("its rules are gone", lambda: "slotshare_gate" not in booted.shell("nft list tables"))  # noqa: B023
             with booted.inside():
                 self.assertRaises(TimeoutError, socket.create_connection, (self.address, 25), 1.5)
+
+    def test_a_saved_firewall_loads_beside_the_gate(self) -> None:
+        """As in `systemctl restart nftables`. Mail that waits for a slot goes on waiting, and no copy of a table stays."""
+        self.host.shell("nft 'table inet own { chain c { type filter hook input priority 0; tcp dport 23 drop; }; }'")
+        for options, flush in itertools.product(((), ("--relay",)), ("", "flush ruleset")):
+            gate = self.host.gate(*options)
+            tables, saved = self.tables(), self.saved_firewall()
+            busy, waiter = [self.greeted(), self.greeted()], self.begin()
+            eventually("it waits", lambda: self.counter()["waiting"] == 1)
+            self.host.shell("nft flush ruleset")
+            with self.host.inside():
+                subprocess.run(["nft", "-f", "/dev/stdin"], input=f"{flush}\n{saved}\n", text=True, check=True)
+            eventually("all tables are back, once", lambda: self.tables() == tables)  # noqa: B023
+            self.assertEqual((finish(busy[0]), waiter.recv(100), finish(busy[1])), (b"250", GREETING, b"250"))
+            waiter.close()
+            burst([self.host] * 6)
+            gate.terminate()
+            gate.wait(PATIENCE)
+        self.expect(4 * 8, 2)
+
+    def test_a_copy_of_the_tables_neither_holds_mail_nor_counts_it_twice(self) -> None:
+        """A copy lasts as long as the nft that loads it, which here stays."""
+        for options in ((), ("--relay",)):
+            self.host = Host(self.stack, limit(2) + "message_rate = 100/s\nrecipient_rate = 100/s\n")
+            self.host.gate(*options)
+            saved = os.path.join(self.host.folder, "saved")
+            with open(saved, "w", encoding="utf-8") as file:
+                file.write(f"flush ruleset\n{self.saved_firewall()}\n")
+            loader = self.host.start("nft", "-i", stdin=subprocess.PIPE, stdout=subprocess.DEVNULL)
+            print(f'include "{saved}"', file=loader.stdin, flush=True)
+            eventually("the copy exists", lambda: self.tables().count("slotshare_gate") == 2)
+            eventually("the rates have room",
+                       lambda: json.loads(self.host.call("slotshare", "explain", "--json", "--host", MX)[1])["would_admit"])
+
+            burst([self.host] * 5)
+            with connect(self.host) as client:
+                for _ in range(3):
+                    send(client)
+            self.assertEqual([self.counter(COUNTER + unit)["takes"] for unit in ("", ",messages", ",recipients")], [6, 8, 8])
+        self.expect(2 * 8, 2)
 
     def test_status_and_a_stop_find_a_saved_firewall(self) -> None:
         """It is in a file that the main one includes, as on RHEL."""

@@ -4,6 +4,7 @@ import contextlib
 import itertools
 import json
 import os
+import re
 import smtplib
 import socket
 import ssl
@@ -133,6 +134,19 @@ class Case(unittest.TestCase):
         for command in (("slotshare", "status"), ("shmstat", "check"), ("shmstat", "--once")):
             out = self.host.call(*command)[1]
             self.assertIn(text, out.splitlines()[0], out)
+
+    def rules_of_gate(self) -> str:
+        """nft cannot name that table."""
+        return re.search(r"(?ms)^table inet slotshare_gate .*?^}", self.host.shell("nft list ruleset 2>/dev/null"))[0]
+
+    def has_nft_queue(self) -> bool:
+        """Otherwise the kernel has only xt_NFQUEUE."""
+        return self.host.call("nft", "--check", "table ip t { chain c { queue; }; }")[0] == 0
+
+    def saved_firewall(self) -> str:
+        """Return the listing, without what this kernel cannot load."""
+        saved = self.host.shell("nft list ruleset 2>/dev/null")
+        return saved if self.has_nft_queue() else re.sub(r"(?m) (queue (num|to) \d+|xt target .*|# xt_NFQUEUE)$", "", saved)
 
     def tables(self) -> list[str]:
         return sorted(self.host.shell("nft list tables").split()[2::3])

@@ -153,7 +153,7 @@ extern const struct mode direct_mode, relay_mode;
 /* ---- what `slotshare status` shows (status_file.c) ---- */
 
 /** Publish in the status file that the gate runs. @return false, after a message */
-bool status_publish(enum gate_mode mode);
+bool status_publish(enum gate_mode mode, bool saved_rules_load);
 
 /** Withdraw that status, because the gate has failed to start. */
 void status_withdraw(void);

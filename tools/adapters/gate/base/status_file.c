@@ -27,10 +27,11 @@ static bool write_gate_status_file(void) {
     return report_write(status_fd, text, size);
 }
 
-bool status_publish(enum gate_mode mode) {
+bool status_publish(enum gate_mode mode, bool saved_rules_load) {
     char path[PATH_MAX];
 
     report.mode = mode;
+    report.saved_rules_load = saved_rules_load;
     gate_file_path("gate", path);
     status_fd = report_open(path, REPORT_LOCK_OF_PROCESS);
     if (status_fd < 0 || !write_gate_status_file()) {

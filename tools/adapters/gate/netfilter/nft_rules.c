@@ -2,11 +2,10 @@
 /* Write the rules of nftables, which are in two tables.
  *
  * slotshare_gate chooses the connections that need a slot, and logs or redirects their packets. It
- * belongs to a child process, `nft -i`, which ends with its input. So the kernel removes that table
- * when the gate ends in any way, and nobody else can change it, not even `nft flush ruleset`. The
- * direct mode has further such tables: see packet_queue.c. They must have no sets, not even
- * anonymous ones. Some kernels, as that of RHEL 9.0, show the elements only to the table's owner,
- * and then `nft list ruleset` crashes.
+ * belongs to the gate, and is written as a draft (owned_table.h). The direct mode has further such
+ * tables: see packet_queue.c. They must have no sets, not even anonymous ones. Sets are not copied
+ * from the draft. And some kernels, as that of RHEL 9.0, show the elements only to the table's
+ * owner, and then `nft list ruleset` crashes.
  *
  * slotshare_hold stays when the gate is killed. It keeps connection tracking and NAT working. If
  * mail must wait, it also drops the SYN of a connection that no gate has seen. Programs repeat that
@@ -475,15 +474,26 @@ static void write_dns_log_rules(FILE *out, int group) {
                 out);
 }
 
-/* Each of these two creates its table if that is missing, so that it can be flushed, and then
- * opens the table for the new rules. */
-#define BEGIN_GATE_TABLE                                                                           \
-    "table " GATE_TABLE " { flags owner; }; flush table " GATE_TABLE "; table " GATE_TABLE         \
-    " { flags owner; "
-#define BEGIN_HOLD_TABLE "table " HOLD_TABLE "; flush table " HOLD_TABLE "; table " HOLD_TABLE " { "
-#define END_TABLE "}"
+/* The draft has an owner, so that no flush empties it before it is copied. It must not also be
+ * dormant: nft 1.0.6 lists two flags in a form that it cannot load. */
+static bool write_draft_table(FILE *out) {
+    (void)fputs("table " DRAFT_TABLE " { flags owner; ", out);
+    const bool ok = settings.relay ? write_relay_mode_table(out) : write_direct_mode_table(out);
+    write_dns_log_rules(out, dns_log_group());
+    (void)fputs("}", out);
+    return ok;
+}
 
-char *nft_rules_write_commands(void) {
+/* Create the table if it is missing, so that it can be flushed, and then fill it. */
+static bool write_hold_table(FILE *out) {
+    (void)fputs("table " HOLD_TABLE "; flush table " HOLD_TABLE "; table " HOLD_TABLE " { ", out);
+    const bool ok = settings.relay ? write_relay_hold_table(out) : write_direct_hold_table(out);
+    (void)fputs(settings.holds ? "}; flush set " HOLD_TABLE " copied" : "}", out);
+    return ok;
+}
+
+/* @return NULL, after a message */
+static char *write_to_string(bool (*write_table)(FILE *out)) {
     char *text = NULL;
     size_t size = 0;
     FILE *out = open_memstream(&text, &size);
@@ -492,20 +502,28 @@ char *nft_rules_write_commands(void) {
         return NULL;
     }
 
-    host_networks_read();
-    (void)fputs(BEGIN_GATE_TABLE, out);
-    bool ok = settings.relay ? write_relay_mode_table(out) : write_direct_mode_table(out);
-    write_dns_log_rules(out, dns_log_group());
-
-    (void)fputs(END_TABLE "; " BEGIN_HOLD_TABLE, out);
-    if (ok) {
-        ok = settings.relay ? write_relay_hold_table(out) : write_direct_hold_table(out);
-    }
-    (void)fputs(settings.holds ? END_TABLE "; flush set " HOLD_TABLE " copied" : END_TABLE, out);
-
+    const bool ok = write_table(out);
     if (fclose(out) != 0 || !ok) {
         free(text);
         return NULL;
     }
     return text;
+}
+
+bool nft_rules_write_commands(struct nft_commands *out) {
+    *out = (struct nft_commands){0};
+    host_networks_read();
+
+    char *draft = write_to_string(write_draft_table);
+    if (draft == NULL) {
+        return false;
+    }
+    char *hold = write_to_string(write_hold_table);
+    if (hold == NULL) {
+        free(draft);
+        return false;
+    }
+
+    *out = (struct nft_commands){.draft = draft, .hold = hold};
+    return true;
 }

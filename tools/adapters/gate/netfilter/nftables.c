@@ -1,11 +1,10 @@
 /* SPDX-License-Identifier: MIT */
 /* Load the gate's firewall rules (nft_rules.c), keep them current, and remove them.
  *
- * The commands go to a child process, `nft -i`, which runs as long as the gate. It owns the
- * table slotshare_gate, so nobody else can change that table, and the kernel removes it when the
- * gate ends in any way. The table slotshare_hold has no owner, because it must outlive the gate.
- * Others can change or remove it, so this file compares a hash of its rules, and loads them
- * again if needed.
+ * The commands go to a child process, `nft -i`, which runs as long as the gate. The table
+ * slotshare_gate belongs to the gate (owned_table.h). The table slotshare_hold has no owner,
+ * because it must outlive the gate. Others can change or remove it, so this file compares a hash of
+ * its rules, and loads them again if needed.
  *
  * The child is in one of three states:
  *   not started  `nft_fd` is -1. The next command starts nft.
@@ -118,7 +117,7 @@ static bool try_nft_commands(const char *commands, char error[ERROR_BYTES]) {
     return false;
 }
 
-/* Several `tries` are needed if the nft of a gate that was just killed may still own the table.
+/* Several `tries` are needed if the nft of a gate that was just killed may still own its draft.
  * @return false, after a message */
 static bool run_nft(const char *commands, int tries) {
     enum { PAUSE_MS = 200 };
@@ -151,14 +150,19 @@ static bool run_nft(const char *commands, int tries) {
 
 /* ---- loading the tables ---- */
 
-static char *last_commands;  /* the commands of the last load, even if that has failed */
-static uint64_t loaded_hash; /* of the rules in slotshare_hold after the last successful load */
-static bool is_loaded;       /* some load of this process has succeeded */
+static struct nft_commands last; /* those of the last update, even if that has failed */
+static uint64_t loaded_hash;     /* of the rules in slotshare_hold after its last successful load */
+static bool is_loaded;           /* this process has loaded a table */
+
+static void free_commands(struct nft_commands commands) {
+    free(commands.draft);
+    free(commands.hold);
+}
 
 bool firewall_check_settings(void) {
-    char *text = nft_rules_write_commands();
-    const bool ok = text != NULL;
-    free(text);
+    struct nft_commands commands;
+    const bool ok = nft_rules_write_commands(&commands);
+    free_commands(commands);
     return ok;
 }
 
@@ -187,9 +191,39 @@ static uint64_t hash_hold_rules(const char *chain) {
     return netlink_dump(request, add_rule_to_hash, &hash) ? hash : HASH_UNREADABLE;
 }
 
-/* Run `last_commands`, and note the rules that result. @return false, after a message */
-static bool load_tables(int tries) {
-    if (!run_nft(last_commands, tries)) {
+/* Copy the draft to slotshare_gate, and delete it. A gate that was just killed may still own that
+ * table, and the kernel can omit a chain from its list while others change the firewall. So try
+ * for a moment. @return false, after a message */
+static bool put_draft_in_force(void) {
+    enum { TRIES = 40, PAUSE_MS = 50 };
+
+    int error = owned_table_copy_draft();
+    for (int tries = 1; error != 0 && tries < TRIES; tries++) {
+        (void)poll(NULL, 0, PAUSE_MS);
+        error = owned_table_copy_draft();
+    }
+    if (error != 0) {
+        service_warn("cannot change the firewall: table slotshare_gate: %s; does another gate run?",
+                     strerror(error));
+    }
+
+    const bool is_deleted = run_nft("delete table " DRAFT_TABLE, /* tries = */ 1);
+    return error == 0 && is_deleted;
+}
+
+/* @return false, after a message */
+static bool load_gate_table(void) {
+    enum { FIRST_TRIES = 10 };
+    if (!run_nft(last.draft, is_loaded ? 1 : FIRST_TRIES) || !put_draft_in_force()) {
+        return false;
+    }
+    is_loaded = true;
+    return true;
+}
+
+/* Load slotshare_hold, and note the rules that result. @return false, after a message */
+static bool load_hold_table(void) {
+    if (!run_nft(last.hold, /* tries = */ 1)) {
         return false;
     }
     nft_rules_mark_hold_table_as_original();
@@ -198,52 +232,46 @@ static bool load_tables(int tries) {
 }
 
 static void reap_ended_nft(void) {
-    service_log("nft has ended, so the rules are loaded again");
+    service_log("nft has ended, so it is started again");
     (void)close(nft_fd);
     (void)waitpid(nft_pid, NULL, 0);
     nft_fd = -1;
 }
 
-/* Are these the commands that were run last, and has nobody changed their rules since? If the
- * rules could be read neither then nor now, they count as unchanged. */
-static bool rules_are_current(const char *commands) {
-    if (nft_fd < 0 || last_commands == NULL) {
-        return false;
-    }
-    return strcmp(commands, last_commands) == 0 &&
-           hash_hold_rules(/* chain = */ NULL) == loaded_hash;
+static bool is_same_text(const char *text, const char *earlier) {
+    return earlier != NULL && strcmp(text, earlier) == 0;
 }
 
-/* Leave the rules as they are, and free the commands that are not needed. Return whether
- * slotshare_gate is still in force, which it is only as long as its nft runs. */
-static bool keep_loaded_rules(char *unused_commands) {
-    free(unused_commands);
-    nft_rules_mark_hold_table_as_original();
-    return nft_fd >= 0;
-}
-
+/* Load only a table that has changed, because nft stores each command in its history for ever. Thus
+ * a reload of the host's firewall also causes no draft, which might be saved right afterwards. */
 bool firewall_update(void) {
-    enum { FIRST_TRIES = 10 };
-    char *commands = nft_rules_write_commands();
+    struct nft_commands commands;
 
     /* No events are requested, so poll() reports only that nft has closed its socket. */
     if (nft_fd >= 0 && poll(&(struct pollfd){.fd = nft_fd}, 1, 0) > 0) {
         reap_ended_nft();
     }
 
-    /* Keep the rules if no commands can be written, for example because a user is unknown now. Also
-     * keep them if they are current, because nft stores each command in its history for ever. */
-    if (commands == NULL || rules_are_current(commands)) {
-        return keep_loaded_rules(commands);
+    /* Keep the rules if no commands can be written, for example because a user is unknown now. */
+    if (!nft_rules_write_commands(&commands)) {
+        nft_rules_mark_hold_table_as_original();
+        return is_loaded;
     }
 
-    free(last_commands);
-    last_commands = commands;
-    const bool ok = load_tables(is_loaded ? 1 : FIRST_TRIES);
-    if (ok) {
-        is_loaded = true;
+    const bool has_same_draft = is_same_text(commands.draft, last.draft);
+    const bool has_same_hold = is_same_text(commands.hold, last.hold);
+    free_commands(last);
+    last = commands;
+    if (!has_same_draft && !load_gate_table()) {
+        return false;
     }
-    return ok;
+
+    /* If the rules could be read neither then nor now, they count as unchanged. */
+    if (nft_fd < 0 || !has_same_hold || hash_hold_rules(/* chain = */ NULL) != loaded_hash) {
+        return load_hold_table();
+    }
+    nft_rules_mark_hold_table_as_original();
+    return true;
 }
 
 bool firewall_is_loaded(void) {
@@ -257,18 +285,22 @@ bool firewall_reload_if_removed(void) {
     if (hash_hold_rules(chain) != HASH_OF_NO_RULES || nft_fd < 0) {
         return true;
     }
-    if (load_tables(/* tries = */ 1)) {
+    if (load_hold_table()) {
         return true;
     }
     return firewall_update();
 }
 
 void firewall_hold_new_connections(void) {
-    (void)run_nft("insert rule " GATE_TABLE " lead drop", /* tries = */ 1);
+    if (run_nft(last.draft, /* tries = */ 1)) {
+        (void)run_nft("insert rule " DRAFT_TABLE " lead drop", /* tries = */ 1);
+        (void)put_draft_in_force();
+    }
 }
 
-/* End nft, so that the kernel removes the table that it owns. No command may follow. */
+/* No command may follow. */
 void firewall_keep_only_hold_table(void) {
+    owned_table_remove();
     (void)close(nft_fd);
     if (nft_pid > 0) {
         (void)waitpid(nft_pid, NULL, 0);

@@ -25,6 +25,7 @@
 
 #include "tools/adapters/gate/netfilter/conntrack.h"
 #include "tools/adapters/gate/netfilter/netlink.h"
+#include "tools/adapters/gate/netfilter/owned_table.h"
 
 static int queue_fd = -1;
 static int syn_queue; /* the number of QUEUE_SYN; QUEUE_INSPECTED has the one before */
@@ -161,6 +162,10 @@ bool packet_queue_can_edit(void) {
     return can_edit;
 }
 
+bool packet_queue_uses_xtables(void) {
+    return queue_fd >= 0 && !has_native_queue;
+}
+
 static void put_queue_verdict(struct nlmsghdr *rule, enum queue queue) {
     const struct expression expression =
         begin_expression(rule, has_native_queue ? "queue" : "target");
@@ -226,7 +231,7 @@ static void put_rule_setting_conntrack_zone(struct nlmsghdr *rule) {
     }
 }
 
-static const char table[] = "slotshare_queue";
+static const char table[] = OWNED_TABLE_NAME("slotshare_queue");
 
 /* The rules of one base chain must be adjacent. The priorities interleave with those in
  * nft_rules.c: `watch_in` and `watch_out` run just before `inspect_in` and `inspect_out`. A SYN is
@@ -295,7 +300,7 @@ static void put_rule(struct nlmsghdr *request, const struct rule *rule) {
 /* Load the table with its chains and rules, in one batch. It belongs to the socket `owner`.
  * @return 0, or an errno */
 static int load_table(int owner, int family) {
-    enum { RULES = sizeof rules / sizeof *rules, OWNED = 2 /* NFT_TABLE_F_OWNER */ };
+    enum { RULES = sizeof rules / sizeof *rules };
     union netlink_request batch[2 * RULES];
     memset(batch, 0, sizeof batch);
 
@@ -304,7 +309,7 @@ static int load_table(int owner, int family) {
                               AF_UNSPEC, NFNL_SUBSYS_NFTABLES);
     message = begin_next_batch_message(message, NFT_MSG_NEWTABLE, family);
     mnl_attr_put_strz(message, NFTA_TABLE_NAME, table);
-    netlink_put32(message, NFTA_TABLE_FLAGS, OWNED);
+    netlink_put32(message, NFTA_TABLE_FLAGS, OWNED_TABLE_FLAGS);
 
     for (size_t i = 0; i < RULES; i++) {
         if (rules[i].is_possible != NULL && !rules[i].is_possible()) {

@@ -41,6 +41,10 @@ int packet_queue_open(int number);
  * replaces. Each connection then begins as inspected. */
 bool packet_queue_can_edit(void);
 
+/** Return whether the rules have the xtables target NFQUEUE, because the kernel lacks nft_queue.
+ * nft can list such rules, but not load them. */
+bool packet_queue_uses_xtables(void);
+
 /** Read some packets. take() must give a verdict for each, now or later. */
 void packet_queue_read(void (*take)(struct queued *queued));
 
