@@ -5,7 +5,6 @@
 #include "base/macros.h"
 
 void sender_normalize(const char *in, char out[SLOTSHARE_SENDER_MAX + 1]) {
-    enum { HASH_BYTES = sizeof "~01234567" - 1 };
     static const char plain[] = "abcdefghijklmnopqrstuvwxyz0123456789@._-+=:~/";
     const size_t length = strlen(in);
     const char *at = strrchr(in, '@');
@@ -29,9 +28,9 @@ void sender_normalize(const char *in, char out[SLOTSHARE_SENDER_MAX + 1]) {
     }
 
     if (!is_plain) {
-        const size_t room = SLOTSHARE_SENDER_MAX - HASH_BYTES - tail;
+        const size_t room = SLOTSHARE_SENDER_MAX - SENDER_HASH_BYTES - tail;
         const size_t kept = MIN(length - tail, room);
-        (void)snprintf(out + kept, HASH_BYTES + 1, "~%08x", hash);
-        memcpy(out + kept + HASH_BYTES, domain, tail + 1);
+        (void)snprintf(out + kept, SENDER_HASH_BYTES + 1, "~%08x", hash);
+        memcpy(out + kept + SENDER_HASH_BYTES, domain, tail + 1);
     }
 }

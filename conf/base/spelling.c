@@ -69,6 +69,42 @@ const char *spelling_of_sender(const char *sender, enum spelling spelling,
     return strcmp(buffer, sender) != 0 ? buffer : sender;
 }
 
+bool spelling_is_at_other_domain(const char *sender, const char *pattern) {
+    char listed[SLOTSHARE_SENDER_MAX + 1];
+    char original[SLOTSHARE_SENDER_MAX + 1];
+    char name[SLOTSHARE_SENDER_MAX + 1];
+
+    if (is_ascii(pattern) || !name_is_sender_pattern(pattern) ||
+        name_normalize_listed_sender(pattern, listed) <= 0) {
+        return false;
+    }
+
+    /* Guess what the sender was: remove the hash, and put the pattern's bytes back. */
+    const char *at = strrchr(sender, '@');
+    const bool may_be_cut = strlen(sender) >= SLOTSHARE_SENDER_MAX;
+    if (may_be_cut || at == NULL || at - sender < SENDER_HASH_BYTES ||
+        at[-SENDER_HASH_BYTES] != '~') {
+        return false;
+    }
+    char *domain = mempcpy(original, sender, (size_t)(at - sender) - SENDER_HASH_BYTES);
+    (void)stpcpy(domain, at);
+
+    char *place = strstr(domain, listed + 1);
+    if (place == NULL) {
+        return false;
+    }
+    memcpy(place, pattern + 1, strlen(listed + 1));
+
+    sender_normalize(original, name);
+    return strchr(original, '_') == NULL && strcmp(name, sender) != 0;
+}
+
+bool spelling_is_spared_by_pause(const char *sender, const char *value) {
+    char buffer[SPELLING_BYTES];
+    return strchr(sender, '_') != NULL &&
+           spelling_is_at_other_domain(sender, spelling_of_sender(value, SPELLING_UNICODE, buffer));
+}
+
 const char *spelling_with_escapes(const char *sender, char buffer[SPELLING_BYTES]) {
     enum { ESCAPE_LENGTH = sizeof "\\303" - 1 };
     if (is_ascii(sender) || strlen(sender) >= SPELLING_BYTES / ESCAPE_LENGTH) {

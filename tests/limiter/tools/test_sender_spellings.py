@@ -25,6 +25,22 @@ class Spellings(PauseCase):
                     self.type(f"resume --from {user}{resumed}")
                     self.assertEqual(self.type("override list"), "none\n")
 
+    def test_a_domain_with_other_letters_is_a_bystander(self):
+        self.begin()
+        for prefix, user in ("*@", "bob@"), ("*.", "bob@eu."):
+            for paused, other in (UNICODE, "bächer.example"), ("пример.рф", "москва.рф"):
+                with self.subTest(prefix + paused):
+                    self.type(f"pause --from {prefix}{paused}")
+                    held = [f"{start}{user}{paused}" for start in ("", "from:", "BIG", "o'", "ö", "a_", "long" * 20)]
+                    self.assertEqual(list(filter(self.leaves, held)), [])
+                    self.assertTrue(self.leaves(user + other) and self.leaves(f"from:{user}{other}"))
+                    self.type(f"resume --from {prefix}{paused}")
+
+    def test_delete_spares_that_bystander(self):
+        queue = f"bob@{UNICODE}\0bob@bächer.example\0"
+        out = subprocess.check_output([SLOTSHARE, "__select", f"*@{UNICODE}"], input=queue, encoding="utf-8")
+        self.assertRegex(out, f"^0\t.*\t[*]@{UNICODE}\n$")
+
     def test_an_override_takes_only_the_typed_one(self):
         self.begin(EACH)
         eventually("a new segment has waited for one window", self.leaves)

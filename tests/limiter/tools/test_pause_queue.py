@@ -1,0 +1,44 @@
+#!/usr/bin/env -S sh -c 'exec "${0%/*}/../../kit/python" "$0" "$@"'
+# SPDX-License-Identifier: MIT
+# Labels: quick
+"""What the answer of `pause` does with the queue. A script beside a copy of the program stands in for Postfix's."""
+import json
+import os
+import shutil
+import subprocess
+import unittest
+from pathlib import Path
+
+from kit.holder_report import reporting
+from kit.paths import BUILD
+from kit.support import SLOTSHARE
+from test_pause import BOB, PauseCase
+
+
+class Queue(PauseCase):
+    def pause(self, who, *queued):
+        """Return the answer, and what it had when the queue was read."""
+        self.begin()
+        answer, earlier, script = (Path(self.path(name)) for name in ("answer", "earlier", "slotshare-postfix"))
+        mail = json.dumps({"mail": [{"sender": sender, "envelope": "", "count": 1} for sender in queued]})
+        script.write_text(f"#!/bin/sh\ncp '{answer}' '{earlier}'\ncat <<'END'\n{mail}\nEND\n", "utf-8")
+        script.chmod(0o755)
+
+        with reporting(self.path("slotshare")), answer.open("w") as output:
+            subprocess.run([shutil.copy(SLOTSHARE, self.path("slotshare")), "pause", "--from", who], stdout=output, check=True,
+                           env=os.environ | {"SLOTSHARE_DIR": self.folder, "LD_LIBRARY_PATH": f"{BUILD}/lib"})
+        return answer.read_text("utf-8"), earlier.read_text("utf-8")
+
+    def test_the_pause_is_printed_before_the_queue_is_read(self):
+        answer, earlier = self.pause(BOB, BOB)
+        self.assertIn("this host: paused", earlier)
+        self.assertIn("1 queued here", answer.removeprefix(earlier))
+
+    def test_a_domain_with_other_letters_is_neither_counted_nor_deleted(self):
+        answer, _ = self.pause("*@xn--bcher-kva.example", "bob@bücher.example", "bob@bächer.example")
+        self.assertIn("1 queued here", answer)
+        self.assertIn("delete --sender '*@bücher.example'", answer)
+
+
+if __name__ == "__main__":
+    unittest.main()
