@@ -66,8 +66,10 @@ static bool bypassing_process_is_unknown(const json_t *found) {
 }
 
 /* Look for connections without a slot if the bridge does not. Also look if the bridge could not see
- * whose they are, and this process is root. */
-static void find_bypassing_connections(const struct bridge_client *client, json_t *status) {
+ * whose they are, and this process is root.
+ * @param file  the active one; if it is NULL and needed, this loads it */
+static void find_bypassing_connections(const struct bridge_client *client, struct conf **file,
+                                       json_t *status) {
     const json_t *known = json_object_get(status, "without_slot");
     const bool lacks_process = bypassing_process_is_unknown(known) ||
                                bypassing_process_is_unknown(json_object_get(known, "idle"));
@@ -75,9 +77,10 @@ static void find_bypassing_connections(const struct bridge_client *client, json_
         return;
     }
 
-    struct conf *conf = config_file_load_active(client);
-    json_t *found = bypass_detect_once(client->name, client->directory, conf);
-    conf_free(conf);
+    if (*file == NULL) {
+        *file = config_file_load_active(client);
+    }
+    json_t *found = bypass_detect_once(client->name, client->directory, *file);
 
     if (known == NULL || bypass_connection_count(found) > 0 ||
         json_object_get(found, "idle") != NULL) {
@@ -86,27 +89,37 @@ static void find_bypassing_connections(const struct bridge_client *client, json_
     json_decref(found);
 }
 
-/* Warn if the file of a single host has got a [cluster]. host_check_files() warns of this, too,
- * but cannot distinguish it from other errors in the file. */
-static void warn_if_file_has_cluster(const struct bridge_client *client, struct problem_list *out) {
+/* Check the files of a single host. host_check_files() also warns if one has got a [cluster], but
+ * cannot distinguish that from other errors in the file.
+ * @param file  as in find_bypassing_connections(); this can take ownership, and set it to NULL */
+static void check_files(const struct bridge_client *client, const struct snapshot *snapshot,
+                        struct conf **file, struct problem_list *out) {
     const struct problem_facts facts = {
         .kind = "file-refused",
         .level = PROBLEM_WARNING,
         .cost = "it keeps its limits alone, until the bridges of all members run",
         .advice = "start the bridge with that file, here and on the other members",
         .command = "systemctl restart slotshare-bridge"};
-    struct conf *file = config_file_load_active(client);
 
-    if (file != NULL && file->clustered) {
-        problem_add(out, &facts, "%s has a [cluster], but this host is no member yet", file->file);
+    if (*file == NULL) {
+        *file = config_file_load_active(client);
     }
-    conf_free(file);
+    if (*file != NULL && !(*file)->clustered) {
+        host_check_parsed_file(snapshot, file, out);
+        return;
+    }
+
+    if (*file != NULL) {
+        problem_add(out, &facts, "%s has a [cluster], but this host is no member yet",
+                    (*file)->file);
+    }
+    host_check_files(snapshot, /* is_confined = */ false, out);
 }
 
 /* Repeat the bridge's checks of this host, because an operator looks at once after a change or a
  * repair, before the bridge has checked again. */
 static void repeat_host_checks(const struct bridge_client *client, const struct snapshot *snapshot,
-                               struct problem_list *out) {
+                               struct conf **file, struct problem_list *out) {
     static const char *const kinds[] = {"stopped", "postfix", "exim", "two-files"};
 
     /* Only root's results replace the bridge's, because other users can see less than it. */
@@ -117,8 +130,7 @@ static void repeat_host_checks(const struct bridge_client *client, const struct 
 
     if (client->is_single_host && snapshot->handle != NULL) {
         problem_remove(out, problem_list_find(out, "file-refused", NULL, PROBLEM_EDITED));
-        warn_if_file_has_cluster(client, out);
-        host_check_files(snapshot, /* is_confined = */ false, out);
+        check_files(client, snapshot, file, out);
         host_check_clock(snapshot->handle, out);
     }
 }
@@ -143,8 +155,10 @@ static void add_override_notes(slotshare *handle, struct problem_list *out) {
 void problems_collect(const struct bridge_client *client, struct snapshot *snapshot,
                       int read_result, json_t *status, struct problem_list *out) {
     const bool has_segment = read_result == SLOTSHARE_OK;
+    struct conf *file = NULL; /* parsed only once, because it can list thousands of users */
+
     if (has_segment && status != NULL) {
-        find_bypassing_connections(client, status);
+        find_bypassing_connections(client, &file, status);
         snapshot->without_slot = json_incref(json_object_get(status, "without_slot"));
     }
 
@@ -154,7 +168,8 @@ void problems_collect(const struct bridge_client *client, struct snapshot *snaps
     snapshot->status_file = status_file_read(client->path);
 
     problems_detect(snapshot, PROBLEM_WAIT_MS, out);
-    repeat_host_checks(client, snapshot, out);
+    repeat_host_checks(client, snapshot, &file, out);
+    conf_free(file);
 
     const bool lacks_segment =
         read_result == SLOTSHARE_ENOSEGMENT || read_result == SLOTSHARE_EGONE;

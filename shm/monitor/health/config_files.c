@@ -11,6 +11,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "include/private/pauses.h"
 #include "shm/monitor/health/host.h"
 
 /* Count the differences between a file and the limits in force, and change nothing. */
@@ -28,7 +29,21 @@ static bool may_be_hidden_by_sandbox(const char *path) {
     return errno != ENOENT || strncmp(path, "/etc/", strlen("/etc/")) != 0;
 }
 
-void host_check_files(const struct snapshot *snapshot, bool is_confined, struct problem_list *out) {
+/* @return negative: the file cannot be loaded */
+static int count_differences(slotshare *handle, const char *path, struct conf **parsed,
+                             char changes[PROBLEM_PART_MAX]) {
+    if (parsed == NULL) {
+        return slotshare_reload_with(handle, path, COUNT_DIFFERENCES, changes, PROBLEM_PART_MAX);
+    }
+
+    struct conf *file = *parsed;
+    *parsed = NULL;
+    return slotshare_private_count_differences(handle, file, changes, PROBLEM_PART_MAX);
+}
+
+/* @param parsed  NULL: read the file */
+static void check_files(const struct snapshot *snapshot, bool is_confined, struct conf **parsed,
+                        struct problem_list *out) {
     char path_in_force[PATH_MAX] = "";
     char link[PATH_MAX];
     char other_path[PATH_MAX] = "";
@@ -61,9 +76,7 @@ void host_check_files(const struct snapshot *snapshot, bool is_confined, struct 
         return;
     }
 
-    /* A negative result is an error: the file cannot be loaded. */
-    const int differences = slotshare_reload_with(snapshot->handle, path_in_force,
-                                                  COUNT_DIFFERENCES, changes, sizeof changes);
+    const int differences = count_differences(snapshot->handle, path_in_force, parsed, changes);
     if (differences != 0 &&
         problem_list_find(out, "file-refused", /* node = */ NULL, /* about = */ NULL) == NULL) {
         facts.kind = "file-refused";
@@ -72,4 +85,13 @@ void host_check_files(const struct snapshot *snapshot, bool is_confined, struct 
         facts.advice = differences > 0 ? "load it" : "correct it, then load it";
         problem_add(out, &facts, "%s is not loaded", path_in_force);
     }
+}
+
+void host_check_files(const struct snapshot *snapshot, bool is_confined, struct problem_list *out) {
+    check_files(snapshot, is_confined, /* parsed = */ NULL, out);
+}
+
+void host_check_parsed_file(const struct snapshot *snapshot, struct conf **parsed,
+                            struct problem_list *out) {
+    check_files(snapshot, /* is_confined = */ false, parsed, out);
 }

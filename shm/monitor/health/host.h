@@ -36,6 +36,14 @@ json_t *host_list_ways_of_sending(const struct snapshot *snapshot);
  * @param is_confined  the caller can be in a sandbox, which hides files outside /etc */
 void host_check_files(const struct snapshot *snapshot, bool is_confined, struct problem_list *out);
 
+struct conf;
+
+/** The same for a command that has parsed the file in force.
+ * @param parsed  that file, without a [cluster]. If this takes ownership, it sets *parsed to NULL
+ */
+void host_check_parsed_file(const struct snapshot *snapshot, struct conf **parsed,
+                            struct problem_list *out);
+
 /** Add the problems of slotshare-gate. Call this after connections without a slot were added. */
 void problems_detect_in_gate(const struct gate_report *gate, struct problem_list *out);
 
