@@ -123,6 +123,26 @@ const char *describe_cause_name(enum slotshare_cause cause) {
     return (size_t)cause < ARRAY_SIZE(names) ? names[cause] : "other";
 }
 
+const char *describe_refusal_name(enum slotshare_refusal refusal) {
+    static const char *const names[] = {
+        [SLOTSHARE_REFUSAL_NONE] = "none",
+        [SLOTSHARE_REFUSAL_DRAINED] = "drained",
+        [SLOTSHARE_REFUSAL_PAUSED] = "paused",
+        [SLOTSHARE_REFUSAL_HOURS] = "hours",
+        [SLOTSHARE_REFUSAL_CLOSED] = "closed",
+        [SLOTSHARE_REFUSAL_RECIPIENTS] = "recipients",
+        [SLOTSHARE_REFUSAL_FULL] = "full",
+        [SLOTSHARE_REFUSAL_SHARE] = "share",
+        [SLOTSHARE_REFUSAL_NO_SESSION] = "no-session",
+        [SLOTSHARE_REFUSAL_NOT_STORED] = "not-stored",
+        [SLOTSHARE_REFUSAL_AFTER_START] = "after-start",
+        [SLOTSHARE_REFUSAL_CLAIMED] = "claimed",
+        [SLOTSHARE_REFUSAL_PACE] = "pace",
+        [SLOTSHARE_REFUSAL_TABLE_FULL] = "table-full",
+    };
+    return (size_t)refusal < ARRAY_SIZE(names) ? names[refusal] : "other";
+}
+
 void describe_limit_source(const struct slotshare_detail *detail, char *out, size_t size) {
     char position[sizeof detail->file + 16]; /* also a colon and a line number */
 

@@ -33,5 +33,8 @@ void describe_pace(unsigned per_minute, int64_t paused_until, const char *until_
 /** Return the word for a cause in JSON: "none", "file", "override", "reply" or "hours". */
 const char *describe_cause_name(enum slotshare_cause cause);
 
+/** Return the word for a refusal in JSON, such as "full" or "no-session". */
+const char *describe_refusal_name(enum slotshare_refusal refusal);
+
 /** Write slotshare_limit.source: that cause, and "FILE:LINE". size: at least DESCRIBE_CAUSE_TEXT */
 void describe_limit_source(const struct slotshare_detail *detail, char *out, size_t size);

@@ -127,6 +127,8 @@ void readonly_get_limit_details(const struct segment *segment, const struct rule
     }
     if (setup->lower_limit_is_pending) {
         add_unconfirmed_members(segment, out);
+    } else if (setup->throttled_limit != CAPS_NO_LIMIT) {
+        out->flags |= SLOTSHARE_DETAIL_OF_COUNTER;
     }
 }
 

@@ -6,9 +6,9 @@
  * An explanation is built in three steps:
  *
  *   1. explain_limit() fills in a struct slotshare_limit for each limit, and collects the further
- *      facts that its reason needs in a struct decision_facts.
+ *      facts that its cause depends on in a struct decision_facts.
  *   2. add_limit_to_explanation() keeps the *decisive* limit, which best explains the answer.
- *   3. finish_explanation() puts the reason for the decision of that limit into words
+ *   3. finish_explanation() puts the cause of that limit's decision (refusal.h) into words
  *      (explain_reason.h).
  *
  * Nothing is acquired, so a read-only handle is enough, and the answer can be out of date at
@@ -173,15 +173,12 @@ static int explain_limit(struct question *question, const struct ruleset_match *
     /* 2. What refuses apart from the count: full tables, a message that is too large, and hours. */
     result = counter_find(segment, match->counter, match->length, &index, &generation);
     uint64_t cap = caps_compute_base_cap(&setup); /* of a new counter; step 3 may replace it */
+    refusal_find_facts(segment, match, &setup, recipients, facts);
     facts->full_table = find_full_table(segment, result == SLOTSHARE_OK);
     if (result != SLOTSHARE_OK && counter_is_of_sender(match->counter) &&
         capacity_room_for_senders(segment) == 0) {
         facts->full_table = "counters_max";
     }
-    facts->of_node = conf_is_per_node(match->option);
-    facts->events = conf_counts_recipients(match->option) && recipients > 1 ? recipients : 1;
-    facts->too_small = recipients_can_never_fit_limit(segment, match, recipients);
-    describe_closed_until(setup.opens_at, setup.utc_offset_min, time(NULL), facts->closed);
 
     /* 3. The usage of the counter. SLOTSHARE_FULL from counter_find() means that it does not exist
      * yet, so nothing is in use. */
@@ -237,8 +234,7 @@ static int explain_limit(struct question *question, const struct ruleset_match *
     }
 
     /* 5. The verdict. A limit that is only observed admits even without room. */
-    facts->has_room = out->share == SLOTSHARE_UNLIMITED ||
-                      (out->in_use + (int)facts->events <= out->share && out->retry_ms == 0);
+    facts->has_room = refusal_limit_has_room(out, facts->events);
     out->would_admit = (facts->has_room || out->observed) && facts->full_table == NULL;
     return SLOTSHARE_OK;
 }
@@ -304,22 +300,6 @@ static void finish_explanation(const struct readonly_view *view, const struct de
                                struct slotshare_explanation *out) {
     out->another_host = out->another_host && !out->would_admit;
     explain_format_reason(&view->segment, &out->counter[out->decisive], facts, out);
-
-    /* A full table is the reason only if the limit itself has room. */
-    if (facts->full_table == NULL || !facts->has_room) {
-        return;
-    }
-
-    if (readonly_table_growth_errno(&view->segment) == 0) {
-        (void)snprintf(out->reason, sizeof out->reason,
-                       "the tables of the segment are full: raise %s in [node], which "
-                       "takes effect at the next boot",
-                       facts->full_table);
-    } else {
-        (void)snprintf(out->reason, sizeof out->reason,
-                       "the tables of the segment are full, and they cannot grow, because "
-                       "its file system or the memory is full: free some space there");
-    }
 }
 
 /* If the caller must wait, add to the reason that its binding has priority, or that another one
@@ -450,6 +430,23 @@ int slotshare_explain_counter(slotshare *handle, const char *counter,
 }
 
 /* ---- details, refusals and steps ---- */
+
+enum slotshare_refusal slotshare_explain_refusal(slotshare *handle,
+                                                 const struct slotshare_explanation *why,
+                                                 uint32_t index, unsigned recipients) {
+    struct readonly_view view;
+
+    if (handle == NULL || why == NULL || index >= MIN(why->count, SLOTSHARE_LIMITS_MAX) ||
+        !rate_count_is_valid(recipients) || why->counter[index].would_admit) {
+        return SLOTSHARE_REFUSAL_NONE;
+    }
+
+    readonly_open(handle, &view);
+    const enum slotshare_refusal refusal =
+        refusal_of_explained_limit(&view.segment, why, &why->counter[index], recipients);
+    readonly_close(&view);
+    return refusal;
+}
 
 /* As slotshare_explain_detail(). @param binding  "": none */
 static int look_up_limit_details(const struct segment *segment, const char *counter,

@@ -62,21 +62,20 @@ uint64_t limits_hash_name(const char *name) {
     return XXH3_64bits(name, strlen(name));
 }
 
-static bool is_closed(slotshare *handle, const struct slotshare_limit *limit) {
-    struct slotshare_segment_stat stat;
-
-    if (limit->would_admit) {
+/* Return whether no released slot would open a limit. A counter without a limit has none to
+ * release. */
+static bool is_closed(slotshare *handle, const struct slotshare_explanation *why, uint32_t index) {
+    switch (slotshare_explain_refusal(handle, why, index, /* recipients = */ 1)) {
+    case SLOTSHARE_REFUSAL_NONE:
         return false;
-    }
-    if (limit->limit == 0 || limit->limit == SLOTSHARE_UNLIMITED) {
+    case SLOTSHARE_REFUSAL_DRAINED:
+    case SLOTSHARE_REFUSAL_PAUSED:
+    case SLOTSHARE_REFUSAL_HOURS:
+    case SLOTSHARE_REFUSAL_CLOSED:
         return true;
+    default:
+        return why->counter[index].limit == SLOTSHARE_UNLIMITED;
     }
-
-    /* A drained host has no share, and will not get one. */
-    if (limit->share != 0) {
-        return false;
-    }
-    return slotshare_stat_segment(handle, &stat) == SLOTSHARE_OK && stat.drained;
 }
 
 /* Return whether a rate limit admits now, or will in a moment. A quota refuses briefly whenever
@@ -151,7 +150,7 @@ void limits_from_explanation(slotshare *handle, const struct slotshare_connectio
             .unit = detail.unit,
             .flags = detail.flags,
             .admits = limit->would_admit != 0,
-            .is_closed = is_closed(handle, limit),
+            .is_closed = is_closed(handle, why, i),
             .limit = limit->limit,
             .share = limit->share,
             .in_use = limit->in_use,

@@ -74,6 +74,38 @@ PLACE_TEST(explanations_on_a_single_host, single) {
     assert_int_equal(segment_of(watch).counters_used, 1); /* explaining creates nothing */
 }
 
+static enum slotshare_refusal refusal(slotshare *handle, const char *host, unsigned recipients) {
+    const struct slotshare_connection connection = to_host(host);
+    struct slotshare_explanation why;
+    assert_int_equal(slotshare_explain_for(handle, &connection, recipients, &why), SLOTSHARE_OK);
+    return slotshare_explain_refusal(handle, &why, why.decisive, recipients);
+}
+
+PLACE_TEST(the_cause_of_a_refusal_on_a_single_host,
+           NODE_SMALL LIMITS "[host \"rate\"]\nrecipient_rate = 5/50s\n") {
+    slotshare *handle = place_open(place);
+    slotshare *watch = place_watch(place);
+    slotshare_slot slot[2];
+
+    assert_int_equal(refusal(watch, "two", 1), SLOTSHARE_REFUSAL_NONE);
+    assert_int_equal(refusal(watch, "closed", 1), SLOTSHARE_REFUSAL_CLOSED);
+    assert_int_equal(refusal(watch, "rate", 6), SLOTSHARE_REFUSAL_RECIPIENTS);
+    assert_int_equal(refusal(watch, "rate", 5), SLOTSHARE_REFUSAL_AFTER_START);
+    assert_int_equal(take_host(handle, "two", &slot[0]), SLOTSHARE_OK);
+    assert_int_equal(take_host(handle, "two", &slot[1]), SLOTSHARE_OK);
+
+    /* The cause fits the explanation, although a slot has been released since. */
+    const struct slotshare_explanation full = explain(watch, NULL, NULL, "two");
+    assert_int_equal(slotshare_release(handle, slot[0]), SLOTSHARE_OK);
+    assert_int_equal(slotshare_explain_refusal(watch, &full, 0, 1), SLOTSHARE_REFUSAL_FULL);
+    assert_int_equal(slotshare_explain_refusal(watch, &full, full.count, 1),
+                     SLOTSHARE_REFUSAL_NONE);
+
+    assert_int_equal(slotshare_drain(handle, 1, NULL, 0), SLOTSHARE_OK);
+    assert_int_equal(refusal(watch, "two", 1), SLOTSHARE_REFUSAL_DRAINED);
+    assert_int_equal(refusal(watch, "unlimited", 1), SLOTSHARE_REFUSAL_DRAINED);
+}
+
 PLACE_TEST(the_segment, single) {
     slotshare *handle = place_open(place);
     slotshare *watch = place_watch(place);

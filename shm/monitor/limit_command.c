@@ -1,0 +1,249 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * Choose the options of `slotshare override` that name a limit. It takes the names of a section, or
+ * those of one counter, and the narrowest choice that it accepts is the best:
+ *
+ *     the counter is of                          raise         lower
+ *     a [limit], and of one sender               the counter   the counter
+ *     a [limit], and of other names              the section   the counter
+ *     a scope's connections, such as [global]    a new section with the counter's names, if that
+ *                                                takes precedence; or else the section
+ *     a scope's rate, whose period it needs      the section   the section
+ *
+ * A limit of each host has no override of its section, and none that raises it.
+ */
+#include "shm/monitor/limit_command.h"
+
+#include <stdlib.h>
+#include <string.h>
+
+#include "conf/base/name.h"
+#include "conf/base/sender.h"
+#include "shm/monitor/pauses.h"
+#include "shm/monitor/suggested_command.h"
+#include "shm/util/text.h"
+
+static struct slotshare_section names_of_counter(const struct name_parts *counter) {
+    return (struct slotshare_section){.limit = counter->limit,
+                                      .binding = counter->connection.binding,
+                                      .domain = counter->connection.domain,
+                                      .host = counter->connection.host};
+}
+
+static struct slotshare_section names_of_section(const struct slotshare_detail *detail) {
+    return (struct slotshare_section){.limit = detail->section.limit,
+                                      .binding = detail->section.binding,
+                                      .domain = detail->section.domain,
+                                      .host = detail->section.host};
+}
+
+static bool is_same_name(const char *one, const char *other) {
+    return strcmp(one != NULL ? one : "", other != NULL ? other : "") == 0;
+}
+
+static bool are_same_names(const struct slotshare_section *a, const struct slotshare_section *b) {
+    return is_same_name(a->limit, b->limit) && is_same_name(a->binding, b->binding) &&
+           is_same_name(a->domain, b->domain) && is_same_name(a->host, b->host);
+}
+
+/* Return whether an override with these names makes a section that replaces the present one. */
+static bool takes_precedence(const struct slotshare_section *names,
+                             const struct slotshare_detail *detail) {
+    const struct slotshare_section present_names = names_of_section(detail);
+    struct conf_override wanted = {.option = CONF_OPEN};
+    struct conf_override present = {.option = CONF_OPEN};
+    const char *problem;
+
+    if (conf_override_set_section(&wanted, names, &problem) != SLOTSHARE_OK ||
+        conf_override_set_section(&present, &present_names, &problem) != SLOTSHARE_OK) {
+        return false;
+    }
+
+    /* The scopes are numbered in their order of precedence. */
+    return wanted.scope != SLOTSHARE_SCOPE_GLOBAL && wanted.scope <= present.scope &&
+           !name_is_pattern(wanted.name);
+}
+
+static bool is_of_one_sender(const struct name_parts *counter) {
+    return *identity_split(counter->connection.binding).sender != '\0' &&
+           counter->connection.domain == NULL && counter->connection.host == NULL;
+}
+
+/* Choose the names of an override by the table above. They point into `counter` or `detail`. */
+static enum limit_reach choose_names(const struct name_parts *counter,
+                                     const struct slotshare_detail *detail,
+                                     enum limit_direction direction,
+                                     struct slotshare_section *out) {
+    const struct slotshare_section section = names_of_section(detail);
+    const bool is_per_node = conf_is_per_node(counter->option);
+
+    *out = names_of_counter(counter);
+    if (are_same_names(out, &section)) {
+        return is_per_node ? LIMIT_REACH_NONE : LIMIT_REACH_COUNTER;
+    }
+    if (counter->limit != NULL && direction == LIMIT_LOWER) {
+        return LIMIT_REACH_COUNTER;
+    }
+    if (is_per_node) {
+        return LIMIT_REACH_NONE;
+    }
+    if (counter->limit != NULL && is_of_one_sender(counter)) {
+        return LIMIT_REACH_COUNTER;
+    }
+
+    if (counter->limit == NULL && counter->option == CONF_OPEN) {
+        /* No section has a source address. One without it counts all addresses together, so it
+         * can lower their limit, but a higher number need not raise it. */
+        if (direction == LIMIT_LOWER && *identity_split(out->binding).address != '\0') {
+            out->binding = NULL;
+        }
+        if (takes_precedence(out, detail)) {
+            return LIMIT_REACH_COUNTER;
+        }
+    }
+
+    *out = section;
+    return LIMIT_REACH_SECTION;
+}
+
+static void write_names(FILE *out, struct slotshare_section names, enum conf_option option) {
+    if (are_same_names(&names, &(struct slotshare_section){0})) {
+        suggested_command_write_option(out, "scope", "global");
+    }
+    if (conf_is_rate_limit(option)) {
+        names.rate = name_option[option].unit;
+    }
+    suggested_command_write_section(out, &names);
+}
+
+/* @return false: it is the counter of a pause or a pace, which no override changes */
+static bool split_counter(const char *counter, struct name_parts *out) {
+    return !counter_is_of_pause(counter) && name_split_counter(counter, out);
+}
+
+enum limit_reach limit_command_reach(const struct limit_subject *subject,
+                                     enum limit_direction direction) {
+    struct name_parts counter;
+    struct slotshare_section names;
+
+    if (!split_counter(subject->counter, &counter)) {
+        return LIMIT_REACH_NONE;
+    }
+    return choose_names(&counter, subject->detail, direction, &names);
+}
+
+enum limit_reach limit_command_write_set(FILE *out, const struct limit_subject *subject,
+                                         enum limit_direction direction, const char *number,
+                                         const char *duration) {
+    struct name_parts counter;
+    struct slotshare_section names;
+
+    if (!split_counter(subject->counter, &counter)) {
+        return LIMIT_REACH_NONE;
+    }
+
+    const enum limit_reach reach = choose_names(&counter, subject->detail, direction, &names);
+    if (reach != LIMIT_REACH_NONE) {
+        fputs("slotshare override set", out);
+        write_names(out, names, counter.option);
+        fprintf(out, " %s --for %s", number, duration);
+        suggested_command_write_segment(out, subject->name, subject->directory);
+    }
+    return reach;
+}
+
+static bool write_clear(FILE *out, const struct limit_subject *subject) {
+    const struct slotshare_detail *detail = subject->detail;
+    const bool is_pace = (detail->flags & SLOTSHARE_DETAIL_PACE) != 0;
+    const bool is_of_counter = is_pace || (detail->flags & SLOTSHARE_DETAIL_OF_COUNTER) != 0;
+    struct name_parts counter;
+
+    if (detail->cause != SLOTSHARE_CAUSE_OVERRIDE && detail->cause != SLOTSHARE_CAUSE_REPLY) {
+        return false;
+    }
+    if (!split_counter(subject->counter, &counter)) {
+        return false;
+    }
+
+    fputs("slotshare override clear", out);
+    write_names(out, is_of_counter ? names_of_counter(&counter) : names_of_section(detail),
+                counter.option);
+    return true;
+}
+
+bool limit_command_write_end(FILE *out, const struct limit_subject *subject,
+                             enum slotshare_refusal refusal) {
+    const struct pause_name pause = pause_name_of_counter(subject->counter);
+
+    if (pause.kind != PAUSE_NONE) {
+        pause_write_command(out, "resume", &pause);
+    } else if (refusal == SLOTSHARE_REFUSAL_DRAINED) {
+        fputs("slotshare resume", out);
+    } else if (!write_clear(out, subject)) {
+        return false;
+    }
+
+    suggested_command_write_segment(out, subject->name, subject->directory);
+    return true;
+}
+
+/* ---- JSON ---- */
+
+/* A command that is written into memory. */
+struct draft {
+    FILE *out; /* NULL: out of memory */
+    char *text;
+    size_t length;
+};
+
+static bool draft_open(struct draft *draft) {
+    *draft = (struct draft){.text = NULL};
+    draft->out = open_memstream(&draft->text, &draft->length);
+    return draft->out != NULL;
+}
+
+/* Return the command as a new string; NULL: none was written. */
+static json_t *draft_close(struct draft *draft) {
+    const bool is_written = fclose(draft->out) == 0 && draft->length > 0;
+    json_t *command = is_written ? text_to_json_string(draft->text) : NULL;
+
+    free(draft->text);
+    return command;
+}
+
+static json_t *set_command_json(const struct limit_subject *subject, enum limit_direction direction,
+                                const char *number, const char *duration) {
+    struct draft draft;
+    if (!draft_open(&draft)) {
+        return NULL;
+    }
+
+    const enum limit_reach reach =
+        limit_command_write_set(draft.out, subject, direction, number, duration);
+    json_t *command = draft_close(&draft);
+    if (command == NULL) {
+        return NULL;
+    }
+    return json_pack("{s:o, s:b}", "command", command, "wide", reach == LIMIT_REACH_SECTION);
+}
+
+static json_t *end_command_json(const struct limit_subject *subject,
+                                enum slotshare_refusal refusal) {
+    struct draft draft;
+    if (!draft_open(&draft)) {
+        return NULL;
+    }
+
+    (void)limit_command_write_end(draft.out, subject, refusal);
+    return draft_close(&draft);
+}
+
+json_t *limit_commands_json(const struct limit_subject *subject, enum slotshare_refusal refusal,
+                            const char *number, const char *duration) {
+    /* clang-format off */
+    return json_pack("{s:o*, s:o*, s:o*}",
+                     "raise", set_command_json(subject, LIMIT_RAISE, number, duration),
+                     "lower", set_command_json(subject, LIMIT_LOWER, number, duration),
+                     "end", end_command_json(subject, refusal));
+    /* clang-format on */
+}
