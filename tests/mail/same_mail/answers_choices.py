@@ -14,8 +14,9 @@ ROUND = 36  # seeds 1 to 36 are the first round
 
 OF_RECEIVERS = ("receiver", "MX host", "named limit")
 CHOICES = {
+    "server": ("postfix", "exim-light"),
     "hosts": ("one", "three, asked at the one that has sent", "three, asked at another"),
-    "route": ("direct", "relay"),
+    "route": ("direct", "relay", "own route to a relay"),
     "address": ("public", "private"),
     "kind": (*OF_RECEIVERS, "sender", "source address"),
     "counts": ("together", "apart"),
@@ -35,14 +36,25 @@ class Setup(collections.namedtuple("Setup", CHOICES)):
         return self.kind != "sender" and (self.measure, self.state) != ("connections", "used up")
 
     @property
+    def sees_domain(self):
+        return self.route == "direct" or self.server != "postfix"
+
+    @property
+    def sees_its_name(self):
+        """Whether the mail server tells slotshare the name that the limit or the pause has."""
+        if self.kind == "MX host":
+            return self.route == "direct"
+        return self.kind not in OF_RECEIVERS or self.sees_domain
+
+    @property
     def is_counted(self):
-        """Behind a relay, Postfix knows only that. A limit for each domain still counts the mail, under the relay's name."""
-        return self.route == "direct" or self.kind not in OF_RECEIVERS or (self.kind, self.counts) == ("receiver", "apart")
+        """A limit for each domain counts all mail, if need be under the relay's name."""
+        return self.sees_its_name or (self.kind, self.counts) == ("receiver", "apart")
 
     @property
     def is_hidden(self):
         if self.state == "paused":
-            return self.route == "relay" and self.kind in OF_RECEIVERS
+            return not self.sees_its_name
         return self.state != "drained" and not self.is_counted
 
     @property
@@ -56,7 +68,7 @@ def pairs_of(setup):
     pairs = set(itertools.combinations(choices, 2))
     if not setup.is_hidden:
         return pairs
-    return {pair for pair in pairs if ("route", "relay") in pair} | {(("limit", "hidden"), choice) for choice in choices}
+    return {pair for pair in pairs if ("route", setup.route) in pair} | {(("limit", "hidden"), choice) for choice in choices}
 
 
 POSSIBLE = [setup for setup in itertools.starmap(Setup, itertools.product(*CHOICES.values())) if setup.is_possible]

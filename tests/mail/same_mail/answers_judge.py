@@ -151,9 +151,10 @@ class Judge:
             yield f"`slotshare sender` does not list {SENDER}"
 
     def check_is_true(self):
-        """It names a limit as one that cannot apply if that counts none of the mail, and only then."""
+        """The mail server's `check` names a limit as one that cannot apply if that counts none of the mail, and only then."""
         header = reading.first_line(self.scene.text)
-        for question in "slotshare check", "slotshare postfix check":
+        of_server = f"slotshare {self.setup.server.partition('-')[0]} check"
+        for question in ("slotshare check", of_server) if self.setup.is_counted else (of_server,):
             answer = self.scene.ask(question)
             warns = any(header in line and reading.CANNOT_APPLY.search(line) for line in (answer.text + answer.errors).splitlines())
             if warns == self.setup.is_counted:
@@ -194,7 +195,7 @@ class Judge:
         if name not in view.headline and (found := [link for link in view.links if name in link[0]]):
             view = page.go(found[0][1], view.question)
         yield from self.denial(view)
-        counts_by_name = self.setup.kind == "sender" or (self.setup.kind in OF_RECEIVERS and self.setup.route == "direct")
+        counts_by_name = self.setup.kind != "source address" and self.setup.sees_its_name
         if name == self.scene.name() and counts_by_name:
             self.take_commands(page, view, is_remedy=True)
             most = self.scene.measure.most

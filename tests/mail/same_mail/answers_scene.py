@@ -14,10 +14,18 @@ from kit import namespaces
 from kit.polling import poll
 from kit.trials.server_postfix import table
 from alarms_test import Stage
-from sites_senders import XCLIENT
+from sender_kinds import login_settings
+from servers import SERVERS
 
 SENDER, DOMAIN, MX, RELAY, LIMIT = "bob@acme.example", "partner.example", "mx.inbound.example", "smtp.relay.example", "deal"
 BYSTANDER, OTHER_DOMAIN, OTHER_MX = "alice@shop.example", "other.example", "other.inbound.example"
+OWN_ROUTER = f"""\
+by_relay:
+  driver = manualroute
+  domains = ! +local_domains
+  transport = remote_smtp
+  route_list = * {RELAY}
+"""
 WATCH_S = 3  # after the bystander's mail has arrived, so that mail that must not leave has had its chance
 
 # rate: the value of --rate; size: recipients of a message that uses the limit; part: what is used of a limit that has room
@@ -30,8 +38,8 @@ Answer = collections.namedtuple("Answer", "question status text errors")
 
 
 class Scene(Stage):
-    def __init__(self, options, server_class, layer, folder, setup):
-        super().__init__(options, server_class, layer, folder, with_slotshare=True)
+    def __init__(self, options, layer, folder, setup):
+        super().__init__(options, SERVERS[setup.server], layer, folder, with_slotshare=True)
         self.setup, self.transcript = setup, [str(setup)]
         self.next_status = math.inf
         self.measure = {"connections": CONNECTIONS, "quota": QUOTA}.get(setup.measure, CONNECTIONS if setup.state == "full" else RATE)
@@ -62,17 +70,30 @@ class Scene(Stage):
         super().write_limits()
 
     def settings(self):
-        settings = {**XCLIENT, "initial_destination_concurrency": 20, "relay": f"{RELAY}:25" if self.setup.route == "relay" else ""}
+        settings = login_settings(self.setup.server) | {"relay": f"{RELAY}:25" if self.setup.route == "relay" else ""}
+        return settings | (self.settings_of_postfix() if self.setup.server == "postfix" else self.settings_of_exim(settings["files"]))
+
+    def settings_of_postfix(self):
+        next_hop = f"[{RELAY}]" if self.setup.route == "own route to a relay" else ""
+        settings = {"initial_destination_concurrency": 20, **({"default_transport": f"smtp:{next_hop}"} if next_hop else {})}
         if self.counts_by_address():
             settings |= {"services": ["aside unix - - y - - smtp -o smtp_bind_address={net}.7"],
-                         "sender_dependent_default_transport_maps": table({BYSTANDER: "aside:"})}
+                         "sender_dependent_default_transport_maps": table({BYSTANDER: f"aside:{next_hop}"})}
+        return settings
+
+    def settings_of_exim(self, files):
+        settings = {"files": files | {"conf.d/router/150_own": OWN_ROUTER}} if self.setup.route == "own route to a relay" else {}
+        if self.counts_by_address():
+            interface = "${if eq{$sender_address}{" + BYSTANDER + "}{OWN_NET.7}{}}"
+            settings |= {"macros": f"OWN_NET = {{net}}\nSLOTSHARE_SETTINGS = source={interface}\n",
+                         "transport": f"  interface = {interface}\n"}
         return settings
 
     # The limit
 
     def form(self):
         """Return the lines that say what the limit counts, and the options of `override` that name Bob's part of it."""
-        domain, host = (RELAY, RELAY) if self.setup.route == "relay" else (DOMAIN, MX)
+        domain, host = DOMAIN if self.setup.sees_domain else RELAY, MX if self.setup.route == "direct" else RELAY
         header, named = f'[limit "{LIMIT}"]\n', f"--limit {LIMIT}"
         return {
             ("receiver", "together"): (f'[domain "{DOMAIN}"]', f"--domain {DOMAIN}"),
@@ -141,13 +162,13 @@ class Scene(Stage):
         return self.change("slotshare drain") if state == "drained" else None
 
     def undo(self):
-        """End the slow connections and all overrides. Mail that still waits is deleted, so that it takes nothing from later mail."""
-        if self.missing(self.mail):
-            self.asked.delete([sent.queue_id for sent in self.mail])
+        """End the slow connections and all overrides, and let the mail leave that has waited for them."""
         gate, self.gate, self.slow = self.gate, threading.Event(), []
         gate.set()
         self.until_arrived([sent for sent in self.sent if sent.recipients[0].startswith("slow")], "the slow mail has left")
         self.change("slotshare override clear --all")
+        if not (self.setup.holds_mail and self.setup.state in ("used up", "paused", "drained")):
+            self.until_arrived(self.mail, "mail leaves after `slotshare override clear --all`")
 
     # The operator
 
@@ -189,9 +210,10 @@ class Scene(Stage):
         return None if (self.setup.state, self.setup.kind) == ("paused", "source address") else self.asked
 
     def try_mail(self, should_wait):
-        """Send one of Bob's messages and one of the bystander's, and return whether Bob's waits. The expectation only says how long
-        to look. It cannot make a message arrive, nor keep it from arriving."""
-        self.mail = self.send_by(self.asked, SENDER, [f"ann@{DOMAIN}"])
+        """Send a message of Bob's, unless one still waits, and one of the bystander's. Return whether Bob's waits. The expectation
+        only says how long to look. It cannot make a message arrive, nor keep it from arriving."""
+        if not self.missing(self.mail):
+            self.mail = self.send_by(self.asked, SENDER, [f"ann@{DOMAIN}"])
         if host := self.bystander_host():
             self.until_arrived(self.send_by(host, BYSTANDER, [f"ben@{OTHER_DOMAIN}"]), "the bystander's mail has arrived")
         waits = not self.mail_leaves(WATCH_S if should_wait else self.options.patience)
