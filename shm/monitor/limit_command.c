@@ -65,8 +65,7 @@ static bool takes_precedence(const struct slotshare_section *names,
 }
 
 static bool is_of_one_sender(const struct name_parts *counter) {
-    return *identity_split(counter->connection.binding).sender != '\0' &&
-           counter->connection.domain == NULL && counter->connection.host == NULL;
+    return *identity_split(counter->connection.binding).sender != '\0';
 }
 
 /* Choose the names of an override by the table above. They point into `counter` or `detail`. */

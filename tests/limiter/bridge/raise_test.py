@@ -86,6 +86,13 @@ class SingleHost(Raising):
         self.use(node, "bob", 100)
         self.assertEqual(node.ask("override", "set", "unlimited", "--sender", "bob", "--for", "1h")[0], REFUSED)
 
+    def test_a_sender_is_raised_for_one_receiver(self):
+        node = self.single_host(EACH.replace("sender", "sender, host"))
+        self.assertEqual(node.ask("override", "set", "100", "--sender", "bob", "--host", "mx.example", "--for", "1h")[0], 0)
+        self.use(node, "bob", 100)
+        self.use(node, "ann", 60)
+        self.assertFalse(self.sends(node, "ann", 1))
+
     def test_each_of_several_limits_can_be_chosen_as_printed(self):
         node = self.single_host(EACH + '[limit "hourly"]\ncount_per = sender\nrecipient_rate = 30/1h\n')
         raising = "override", "set", "100", "--sender", "bob", "--for", "1d"
