@@ -112,17 +112,19 @@ static bool limits_connections_of_host(const struct conf *conf, const char *host
     return false;
 }
 
-static bool has_provider_limits(const struct conf *conf) {
-    bool found = false;
-    for (size_t i = 0; i < conf->limits; i++) {
-        if (conf_line_is_in_provider_list(conf, conf->limit[i].line)) {
-            found = true;
+/* Return whether the file has a limit of hosts that does not name this one. */
+static bool limits_other_hosts(const struct conf *conf, const char *host) {
+    for (const struct conf_limit *limit = conf->limit; limit < conf->limit + conf->limits;
+         limit++) {
+        if (limit->limit >= 0 && !section_matches_name(conf, limit, PART_HOST, NULL) &&
+            !section_matches_name(conf, limit, PART_HOST, host)) {
+            return true;
         }
     }
-    return found;
+    return false;
 }
 
-/* The smarthosts of Exim that have no limit of their own. */
+/* The smarthosts of Exim that have no limit of their own, although other hosts have. */
 struct unlimited_smarthosts {
     const struct conf *conf;
     char names[1024]; /* separated by commas */
@@ -132,23 +134,24 @@ static void note_smarthost(const struct next_hop *hop, void *data) {
     struct unlimited_smarthosts *found = data;
     const size_t length = strlen(found->names);
 
-    if (!limits_connections_of_host(found->conf, hop->relay.name)) {
+    if (limits_other_hosts(found->conf, hop->relay.name) &&
+        !limits_connections_of_host(found->conf, hop->relay.name)) {
         (void)snprintf(found->names + length, sizeof found->names - length, "%s%s",
                        length > 0 ? ", " : "", hop->relay.name);
     }
 }
 
-/* Warn if the file relies on the providers' list, but Exim sends through such smarthosts. */
 static void warn_of_unlimited_smarthosts(const struct conf *conf) {
     struct unlimited_smarthosts found = {.conf = conf};
-    if (!has_provider_limits(conf)) {
+    if (!limits_other_hosts(conf, /* host = */ NULL)) {
         return;
     }
 
     (void)routes_visit_next_hops(ROUTES_OF_EXIM, note_smarthost, &found);
     if (*found.names != '\0') {
         print_line(stderr,
-                   "warning: Exim sends mail through %s. The providers' limits do not apply to it.",
+                   "warning: Exim sends mail through %s. Limits of other hosts, such as the "
+                   "providers', do not apply to that mail.",
                    found.names);
         suggest_limit_for_relay("hosts", found.names);
     }
