@@ -22,9 +22,6 @@ const char *stops_verdict_on_pause(const json_t *pause);
 /** Print each element of pauses_read() with its "gaps", and how to end one. @return false: none */
 bool stops_print_pauses(const struct bridge_client *client, FILE *out, const json_t *pauses);
 
-/** The same for the pauses that the segment has now. */
-void stops_print_pauses_of(const struct bridge_client *client, FILE *out);
-
 /** What holds mail at one moment. Free it with stops_free(). */
 struct stops {
     json_t *pauses;            /**< from pauses_read() */

@@ -37,10 +37,11 @@ class RoutesCase(PauseCase):
 
     def all_say(self, is_held, name="far.example", domain="far.example"):
         self.assertEqual("NOT paused" in self.type(f"pause --to {name}", 0 if is_held else FULL), not is_held)
-        for command in "status", "resume":
+        for command in "status", "override list", "resume":
             verdict = "PAUSED" if is_held else "NOT paused on this host"
             self.assertIn(f"{verdict}: --to {name},", self.type(command))
-        self.assertEqual(self.causes("status", f"--to {name}"), [] if is_held else ["relay"])
+        for command in "status", "override list":
+            self.assertEqual(self.causes(command, f"--to {name}"), [] if is_held else ["relay"])
         for command in "status --json", f"explain --server {self.dns} {domain}":
             text = self.call(SLOTSHARE, *command.split())[1]
             self.assertEqual("PAUSED" in text, is_held, text)
@@ -137,6 +138,7 @@ class Exim(RoutesCase):
         self.program("exim4", route_programs.exim("manualroute", RELAY))
         self.all_say(False, "google", "gmail.com")
         self.all_say(True, "gmail.com", "gmail.com")
+        self.assertIn(f"Exim sends mail through {RELAY}.", self.type(f"check {self.path('test.ini')}"))
 
     def test_an_mx_host_is_no_relay(self):
         self.program("exim4", route_programs.exim("dnslookup", "mx.far.example"))
