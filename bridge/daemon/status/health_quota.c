@@ -122,12 +122,11 @@ static void add_quarantined_quota_problems(const struct daemon *daemon, struct p
 static void add_assumed_usage_problem(struct daemon *daemon, enum control_cause cause, int64_t end,
                                       struct problem_list *out) {
     static const struct {
-        const char *about, *description, *amount;
+        const char *about, *description;
+        const char *amount; /* NULL: it is so small that a short note without advice will do */
     } texts[] = {
-        [CONTROL_CAUSE_BOOT] =
-            {.about = "crash",
-             .description = "slotshare was not stopped cleanly, so quotas are a little lower",
-             .amount = "up to 2% of each quota, or a few messages of a small one,"},
+        [CONTROL_CAUSE_BOOT] = {.about = "crash",
+                                .description = "quotas are a little lower after a crash"},
         [CONTROL_CAUSE_STATE] = {.about = "state",
                                  .description = "its state was lost",
                                  .amount = "all that it could have sent under each quota"},
@@ -141,11 +140,11 @@ static void add_assumed_usage_problem(struct daemon *daemon, enum control_cause 
     struct control_counter longest = {.in_use = 0};
     char example[SLOTSHARE_COUNTER_MAX + EXAMPLE_WORDS_SIZE] = "";
     char cost[PROBLEM_PART_MAX + sizeof example];
-    const struct problem_facts facts = {.kind = "quota-assumed",
-                                        .about = texts[cause].about,
-                                        .level = is_lost_state ? PROBLEM_WARNING : PROBLEM_NOTE,
-                                        .cost = cost,
-                                        .advice = advice_if_coordinated(daemon, advice)};
+    struct problem_facts facts = {.kind = "quota-assumed",
+                                  .about = texts[cause].about,
+                                  .level = is_lost_state ? PROBLEM_WARNING : PROBLEM_NOTE,
+                                  .cost = cost,
+                                  .advice = advice_if_coordinated(daemon, advice)};
 
     uint64_t left_ms = daemon_ms_until(daemon, end > 0 ? (uint64_t)end : 0);
     if (control_find_longest_assumed_usage(daemon->control, cause, &longest)) {
@@ -153,11 +152,19 @@ static void add_assumed_usage_problem(struct daemon *daemon, enum control_cause 
                        longest.assumed.count, longest.in_use, longest.name);
         left_ms = MAX(longest.assumed.left_ms, left_ms);
     }
-    if (left_ms > 0) {
-        (void)snprintf(cost, sizeof cost, "until %s at most, %s is assumed to be sent%s",
-                       format_time_after_ms(left_ms).text, texts[cause].amount, example);
-        problem_add(out, &facts, "%s", texts[cause].description);
+    if (left_ms == 0) {
+        return;
     }
+
+    const struct short_text until = format_time_after_ms(left_ms);
+    if (texts[cause].amount != NULL) {
+        (void)snprintf(cost, sizeof cost, "until %s at most, %s is assumed to be sent%s",
+                       until.text, texts[cause].amount, example);
+    } else {
+        (void)snprintf(cost, sizeof cost, "until %s at most", until.text);
+        facts.advice = NULL;
+    }
+    problem_add(out, &facts, "%s", texts[cause].description);
 }
 
 /* Return whether an operator has stated the usage of every quota after this time. */
