@@ -43,9 +43,8 @@ const char *daemon_version_mismatch_hint(const struct daemon *daemon, const stru
                "change: "
                "upgrade it";
     }
-    return "has a different configuration, or runs a later version whose change this host may not "
-           "know: "
-           "upgrade this host";
+    return "has a different configuration, or runs a later version whose change the others may "
+           "not know: upgrade them";
 }
 
 const struct member *daemon_member_without_raises(const struct daemon *daemon) {
