@@ -12,6 +12,7 @@
  */
 #include "bridge/daemon/admin/reply.h"
 #include "bridge/daemon/base/members.h"
+#include "bridge/daemon/base/push_number.h"
 #include "bridge/daemon/status/health_local.h"
 #include "shm/monitor/format/override_json.h"
 
@@ -167,6 +168,16 @@ static json_t *coordinator_json(const struct daemon *daemon, uint64_t coordinato
     return text_to_json_string(daemon_member_name(daemon, coordinator));
 }
 
+/* Return the name of the other member that has pushed its file last; NULL: there is none. */
+static json_t *sender_of_push_json(struct daemon *daemon) {
+    daemon_each_member(daemon, member) {
+        if (!member->self && daemon_last_push_is_from(daemon, member->hash)) {
+            return text_to_json_string(member->name);
+        }
+    }
+    return NULL;
+}
+
 void admin_add_status(struct daemon *daemon, json_t *reply) {
     struct core_config_state state = core_config_state(daemon->core);
     const uint64_t coordinator = daemon_coordinator(daemon);
@@ -178,6 +189,9 @@ void admin_add_status(struct daemon *daemon, json_t *reply) {
     daemon_describe_state_write_error(daemon, error, sizeof error);
     set_field(reply, "state_error", text_json_if_nonempty(error));
     set_field(reply, "segment", json_boolean(daemon->serving));
+    if (json_object_get(reply, "reverts") != NULL) {
+        set_field(reply, "sent_by", sender_of_push_json(daemon));
+    }
 
     set_field(reply, "epoch", json_integer((json_int_t)state.committed));
     set_field(reply, "digest", hex_json(state.committed_digest));

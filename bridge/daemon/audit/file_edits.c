@@ -21,6 +21,7 @@
 #include "conf/base/name.h"
 #include "conf/base/parser.h"
 #include "conf/time/hours.h"
+#include "shm/util/json_fields.h"
 
 enum { LIMIT_ENTRIES_MAX = 20 }; /* limits of one file that get entries of their own */
 
@@ -198,10 +199,30 @@ void daemon_audit_config_file_changes(struct daemon *daemon, const struct conf_n
     json_decref(fields);
 }
 
+static bool has_uncommitted_edit(const struct daemon *daemon) {
+    const struct audit_log *log = &daemon->auditor->audit_log;
+
+    for (size_t i = 0; i < log->count; i++) {
+        const json_t *entry = log->entry[i];
+        if (field_equals(entry, "kind", "file") &&
+            field_equals(entry, "node", daemon->conf->node)) {
+            return (uint64_t)field_number(entry, "epoch") > daemon->configs.epoch;
+        }
+    }
+    return false;
+}
+
+/* The sender has recorded what its file changes. But if that file displaces a proposal of this
+ * node, only a later entry keeps the proposal from counting as committed with the same epoch. */
 void daemon_audit_note_pushed_config(struct daemon *daemon) {
     const struct config_version *file = daemon_last_loaded_config(daemon);
 
-    if (daemon->auditor != NULL) {
+    if (daemon->auditor == NULL) {
+        return;
+    }
+    if (has_uncommitted_edit(daemon)) {
+        daemon_audit_config_file_changes(daemon, /* note = */ NULL, "sent by another member");
+    } else {
         (void)daemon_audit_store_file(daemon, STATE_AUDITED_FILE, file->text, file->file_size);
     }
 }

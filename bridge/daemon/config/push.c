@@ -20,19 +20,16 @@
 
 #include <stdlib.h>
 #include <string.h>
-#include <time.h>
 
-#include "base/macros.h"
 #include "bridge/daemon/base/config_diff.h"
+#include "bridge/daemon/base/push_number.h"
 #include "bridge/daemon/driver/commit.h"
 
 enum {
     RESEND_MS = 2000,
     CONTACT_MS = 3000, /* a member is in contact if its last message is no older */
     COPIES = 3,        /* how often the file is sent even if all members have its digest */
-    NODE_BITS = 20,    /* the low bits of a push number, which come from the sender's hash */
-    NUMBER_BITS = 64,
-    NOT_SENDING = 0, /* as push.sent_hash, which otherwise is the hash of the file */
+    NOT_SENDING = 0,   /* as push.sent_hash, which otherwise is the hash of the file */
 };
 
 /* ---- state files ---- */
@@ -76,22 +73,11 @@ static uint64_t hash_of_last_loaded_file(const struct daemon *daemon) {
     return name_hash(loaded->text, loaded->file_size);
 }
 
-/* Return a number above those of earlier pushes. Its high bits are the time in seconds, or one
- * more than in the last number if that is higher. Its low bits differ between nodes: if two
- * operators send files at the same time, all members use the one with the higher number. */
-static uint64_t next_push_number(const struct daemon *daemon) {
-    const uint64_t wall_s = (uint64_t)time(NULL);
-    const uint64_t after_last = (daemon->push.number >> NODE_BITS) + 1;
-    const uint64_t tie_breaker = daemon->self >> (NUMBER_BITS - NODE_BITS);
-
-    return (MAX(wall_s, after_last) << NODE_BITS) | tie_breaker;
-}
-
 void daemon_push_begin(struct daemon *daemon) {
     daemon->push.next = daemon->now;
     daemon->push.copies = COPIES;
     daemon_remove_state(daemon, STATE_REPLACED);
-    store_push_command(daemon, next_push_number(daemon), hash_of_last_loaded_file(daemon));
+    store_push_command(daemon, daemon_next_push_number(daemon), hash_of_last_loaded_file(daemon));
 }
 
 void daemon_push_resume(struct daemon *daemon) {

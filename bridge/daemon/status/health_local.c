@@ -19,6 +19,7 @@
 
 #include "bridge/daemon/base/config_diff.h"
 #include "bridge/daemon/base/members.h"
+#include "bridge/daemon/base/push_number.h"
 #include "bridge/daemon/status/health_local.h"
 #include "bridge/daemon/status/health_quota.h"
 #include "bridge/daemon/status/health_tables.h"
@@ -47,7 +48,8 @@ static uint64_t config_digest_of_member(const struct daemon *daemon, const struc
 }
 
 /* Return whether it is this member that has the wrong file, and not this node. The right file is
- * the one that more members have, or else the committed one, or else that with the lower digest.
+ * the one that more members have, or else the committed one, or else that of the member which has
+ * pushed last, because the other one may be outdated. The lower digest decides the rest.
  * @param theirs  the digest of the member's configuration */
 static bool member_has_the_deviating_config(const struct daemon *daemon,
                                             const struct member *member, uint64_t theirs) {
@@ -73,10 +75,13 @@ static bool member_has_the_deviating_config(const struct daemon *daemon,
     }
 
     /* Both files have equally many members. */
-    if (theirs == committed) {
+    if (ours == committed || theirs == committed) {
+        return ours == committed;
+    }
+    if (daemon_last_push_is_from(daemon, member->hash)) {
         return false;
     }
-    return ours == committed || ours < theirs;
+    return daemon_last_push_is_from(daemon, daemon->self) || ours < theirs;
 }
 
 static void add_config_mismatch_problem(const struct daemon *daemon, struct member *member,

@@ -545,6 +545,48 @@ class Members(Case):
         self.assertNotIn("outdated", self.succeeds(two, "slotshare status"))
         self.succeeds(two, "slotshare reload --all --wait 150")
 
+    def test_without_a_majority_nobody_gets_the_connections(self):
+        (one, two), _ = self.started(self.cluster(2))
+        two.kill()
+        self.assertIn("keep to their reserves", appears(one, "down")["text"])
+
+    def test_an_outdated_file_is_blamed_before_the_sent_one_is_committed(self):
+        """The dead member delays each commit. The outdated file gets the lower digest, which wins other ties."""
+        cluster = self.cluster(3)
+        (one, two, three), _ = self.started(cluster)
+        three.kill()
+        edit(one, "= 12", "= 14")
+        self.succeeds(one, "slotshare reload --all --wait 0", (75,))
+        sent = one.status()["pending"]["digest"]
+        poll("the sent file", lambda: two.status().get("pending", {}).get("digest") == sent)
+        for number in range(1, 200):
+            two.write_config(cluster.config_of(two, limit(12) + limit(number, "other.example")))
+            self.succeeds(two, "slotshare reload --wait 0", (75,))
+            if two.status()["pending"]["digest"] < sent:
+                break
+        for node in one, two:
+            self.assertEqual(appears(node, "files-differ")["node"], "mta2")
+
+    def test_the_sender_of_a_file_is_not_the_last_to_load_one(self):
+        cluster = self.cluster(3)
+        (one, two, three), _ = self.started(cluster)
+        edit(one, "= 12", "= 14")
+        self.succeeds(one, "slotshare reload --all --wait 150")
+        edit(three, "= 12", "= 15")
+        self.succeeds(three, "slotshare reload --wait 0", (0, 75))
+        poll("the third file", lambda: "file of mta3" in self.succeeds(two, "slotshare changes"))
+        self.assertIn("sent by    mta1;", self.succeeds(two, "slotshare status"))
+
+    def test_a_proposal_that_a_sent_file_displaces_is_not_in_force(self):
+        cluster = self.cluster(2)
+        (one, two), _ = self.started(cluster)
+        two.write_config(cluster.config_of(two, limit(12) + limit(3, "other.example")))
+        self.succeeds(two, "slotshare reload --wait 0", (75,))
+        edit(one, "= 12", "= 14")
+        self.succeeds(one, "slotshare reload --all --wait 150")
+        changes = json.loads(self.succeeds(two, "slotshare changes --json other.example"))["changes"]
+        self.assertEqual(changes[-1]["state"], "replaced")
+
     def test_a_reload_on_one_member(self):
         cluster = self.cluster(2)
         (one, two), workers = self.started(cluster)

@@ -226,24 +226,6 @@ static void print_member(const json_t *status, const json_t *member, int name_wi
     printf("%s%s\n", member_role(member), is_down ? ", down" : "");
 }
 
-/* Set "sent_by" to the member that has pushed the file in force. Members record only their own
- * files, so the latest file of another member in the list of changes is the pushed one. */
-static void add_node_that_pushed_config(const struct bridge_client *client, json_t *status) {
-    json_t *answer = bridge_ask_quietly(client->path, json_pack("{s:s}", "command", "changes"));
-
-    size_t i;
-    json_t *change;
-    json_array_foreach(json_object_get(answer, "changes"), i, change) {
-        json_t *author = json_array_get(json_object_get(change, "nodes"), 0);
-        if (field_equals(change, "kind", "file") &&
-            !json_equal(author, json_object_get(status, "node"))) {
-            (void)json_object_set(status, "sent_by", author);
-            break;
-        }
-    }
-    json_decref(answer);
-}
-
 static void print_cluster_status(const json_t *status, const struct problem_list *problems) {
     size_t i;
     json_t *member;
@@ -384,9 +366,6 @@ static int show_status(const struct settings *settings, struct snapshot *snapsho
             client, json_pack("{s:s, s:b}", "command", "status", "reverts", true), &status);
     }
 
-    if (json_object_get(status, "reverts") != NULL) {
-        add_node_that_pushed_config(client, status);
-    }
     if (exit_status == EX_OK && has_segment) {
         (void)json_object_set_new(status, "quotas", quota_fetch_breakdowns(client));
     }
