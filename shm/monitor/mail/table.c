@@ -308,13 +308,16 @@ static void remove_address(char name[SLOTSHARE_COUNTER_MAX + 1]) {
     }
 }
 
+void mail_table_row_name(const char *counter, char out[SLOTSHARE_COUNTER_MAX + 1]) {
+    mail_row_name(counter, out);
+    remove_address(out);
+}
+
 bool mail_table_joins(const char *counter, const char *other) {
     char name[2][SLOTSHARE_COUNTER_MAX + 1]; /* of the rows of the two counters */
 
-    mail_row_name(counter, name[0]);
-    mail_row_name(other, name[1]);
-    remove_address(name[0]);
-    remove_address(name[1]);
+    mail_table_row_name(counter, name[0]);
+    mail_table_row_name(other, name[1]);
     return strcmp(name[0], name[1]) == 0;
 }
 

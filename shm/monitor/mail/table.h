@@ -26,6 +26,9 @@ json_t *mail_table_merge(const struct mail_host *host, size_t hosts);
 /** Return the part of a row's name that begins with its sender; NULL: it has none. */
 const char *mail_row_sender(const char *name);
 
+/** Write the name of a counter's row, without a source address. */
+void mail_table_row_name(const char *counter, char out[SLOTSHARE_COUNTER_MAX + 1]);
+
 /** Return whether two counters or rows are of one limit, apart from their source addresses. */
 bool mail_table_joins(const char *counter, const char *other);
 
