@@ -29,9 +29,7 @@ class Judge:
     def run(self, open_page):
         scene = self.scene
         stop = self.enter_state()
-        self.deadline = time.monotonic() + self.settle_s
-        for question in self.questions():
-            self.insist(self.explain_is_true, question)
+        self.ask_to_explain()
 
         self.waits = scene.try_mail(self.waits)
         if self.waits != self.setup.holds_mail:
@@ -39,9 +37,7 @@ class Judge:
         if self.setup.state == "paused" and (stop.status == 0) != self.waits:
             self.falsehoods.append(f"{self.truth()}, but `{stop.question}` exits {stop.status}")
 
-        self.deadline = time.monotonic() + self.settle_s
-        for question in self.questions():
-            self.insist(self.explain_is_true, question)
+        self.ask_to_explain()
         self.insist(self.json_of_explain_is_true)
         self.insist(self.status_is_true)
         if self.setup.kind == "sender" and scene.ask("slotshare sender --help").status == 0:
@@ -88,6 +84,11 @@ class Judge:
         return answer
 
     # The commands
+
+    def ask_to_explain(self):
+        self.deadline = time.monotonic() + self.settle_s
+        for question in self.questions():
+            self.insist(self.explain_is_true, question)
 
     def questions(self):
         """By its name, with all that is known of it, and for a sender in the manual's way."""
@@ -234,7 +235,8 @@ class Judge:
                 self.scene.undo()
             if index > 0 and offer.is_remedy:
                 self.restore()
-            self.falsehoods += (f"{offer.source} offers {what}" for what in self.change_does_what_it_says(offer))
+            found = list(self.change_does_what_it_says(offer))
+            self.falsehoods += [f"{offer.source} offers {what}" for what in found]
 
     def restore(self):
         self.enter_state()
@@ -242,7 +244,8 @@ class Judge:
             raise Stuck("the limit does not hold mail again after `slotshare override clear --all`")
 
     def change_does_what_it_says(self, offer):
-        """It is accepted. One that is offered for mail that waits lets it leave, and a new limit admits that much and no more."""
+        """It is accepted. One that is offered for mail that waits lets it leave. Then `explain` says so, or a new limit admits
+        that much and no more."""
         scene, number = self.scene, self.scene.used() + MORE if offer.is_remedy else offer.number
         answer = scene.change(shlex.join(reading.with_number(offer.words, number)))
         if answer.status not in (0, PENDING):
@@ -253,6 +256,10 @@ class Judge:
             return
         if self.waits and not scene.mail_leaves(self.settle_s):
             yield f"`{answer.question}`, after which the mail still waits"
+        elif self.waits and not sets:
+            self.waits = False
+            self.ask_to_explain()
+            self.waits = True
         elif sets and self.setup.is_counted and reading.option(offer.words, "--rate") == scene.measure.rate:
             scene.use(number)
             if not scene.try_mail(should_wait=True):

@@ -95,6 +95,8 @@ class Scene(Stage):
         """Return the lines that say what the limit counts, and the options of `override` that name Bob's part of it."""
         domain, host = DOMAIN if self.setup.sees_domain else RELAY, MX if self.setup.route == "direct" else RELAY
         header, named = f'[limit "{LIMIT}"]\n', f"--limit {LIMIT}"
+        if (self.setup.kind, self.setup.counts, self.setup.measure) == ("receiver", "apart", "connections"):
+            return "[global]\ncount_per = address domain", f"--domain {domain}"  # as in the providers list
         return {
             ("receiver", "together"): (f'[domain "{DOMAIN}"]', f"--domain {DOMAIN}"),
             ("receiver", "apart"): (header + "count_per = address domain", f"{named} --address {{address}} --domain {domain}"),
@@ -207,7 +209,9 @@ class Scene(Stage):
         """Return None if all mail has to wait."""
         if self.setup.state == "drained":
             return self.servers[0] if self.options.nodes > 1 else None
-        return None if (self.setup.state, self.setup.kind) == ("paused", "source address") else self.asked
+        stops_all = ((self.setup.state, self.setup.kind) == ("paused", "source address")
+                     or (self.setup.state, self.form()[1]) == ("overridden", f"--domain {RELAY}"))
+        return None if stops_all else self.asked
 
     def try_mail(self, should_wait):
         """Send a message of Bob's, unless one still waits, and one of the bystander's. Return whether Bob's waits. The expectation
