@@ -34,6 +34,11 @@ class Queue(PauseCase):
         self.assertIn("this host: paused", earlier)
         self.assertIn("1 queued here", answer.removeprefix(earlier))
 
+    def test_a_misspelt_name_does_not_look_like_success(self):
+        answer, _ = self.pause("bbo@shop.example", BOB)
+        self.assertIn("check the spelling", " ".join(answer.split()))
+        self.assertNotRegex(answer, "0 queued|delete")
+
     def test_a_domain_with_other_letters_is_neither_counted_nor_deleted(self):
         answer, _ = self.pause("*@xn--bcher-kva.example", "bob@bücher.example", "bob@bächer.example")
         self.assertIn("1 queued here", answer)
