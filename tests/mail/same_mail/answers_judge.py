@@ -11,7 +11,7 @@ import time
 from kit.trials.trial import Stuck
 import answers_reading as reading
 from answers_choices import OF_RECEIVERS
-from answers_scene import DOMAIN, SENDER
+from answers_scene import DOMAIN, RELAY, SENDER
 
 PENDING = 75
 MORE = 2  # than is used, for the number of an override
@@ -152,15 +152,16 @@ class Judge:
             yield f"`slotshare sender` does not list {SENDER}"
 
     def check_is_true(self):
-        """The mail server's `check` names a limit as one that cannot apply if that counts none of the mail, and only then."""
+        """No `check` warns of a limit that counts the mail. That of the mail server warns of any other, or of the relay that hides it."""
         header = reading.first_line(self.scene.text)
         of_server = f"slotshare {self.setup.server.partition('-')[0]} check"
         for question in ("slotshare check", of_server) if self.setup.is_counted else (of_server,):
             answer = self.scene.ask(question)
-            warns = any(header in line and reading.CANNOT_APPLY.search(line) for line in (answer.text + answer.errors).splitlines())
-            if warns == self.setup.is_counted:
-                yield (f"{header} counts the mail, but `{question}` says that it cannot" if warns
-                       else f"{header} counts no mail, but `{question}` does not say so")
+            warnings = "\n".join(reading.warnings(answer.text + answer.errors))
+            if self.setup.is_counted and header in warnings:
+                yield f"{header} counts the mail, but `{question}` says: {warnings}"
+            if not self.setup.is_counted and header not in warnings and RELAY not in warnings:
+                yield f"{header} counts no mail, but `{question}` does not say so"
 
     # The page. It does not know the routes, so it may announce a pause that a relay defeats.
 
@@ -247,20 +248,20 @@ class Judge:
         """It is accepted. One that is offered for mail that waits lets it leave. Then `explain` says so, or a new limit admits
         that much and no more."""
         scene, number = self.scene, self.scene.used() + MORE if offer.is_remedy else offer.number
-        answer = scene.change(shlex.join(reading.with_number(offer.words, number)))
+        sets = "set" in offer.words
+        ends_wait = offer.is_remedy and self.waits and not (sets and self.setup.state in ("paused", "drained"))
+        sets_limit = (offer.is_remedy and sets and ends_wait == self.waits and self.setup.is_counted
+                      and reading.option(offer.words, "--rate") == scene.measure.rate)
+        answer = scene.change(shlex.join(reading.with_number(offer.words, number)), until_committed=ends_wait or sets_limit)
         if answer.status not in (0, PENDING):
             yield f"`{answer.question}`, which exits {answer.status}: {answer.errors.strip()}"
-            return
-        sets = "set" in offer.words
-        if not offer.is_remedy or (sets and self.waits and self.setup.state in ("paused", "drained")):
-            return
-        if self.waits and not scene.mail_leaves(self.settle_s):
+        elif ends_wait and not scene.mail_leaves(self.settle_s):
             yield f"`{answer.question}`, after which the mail still waits"
-        elif self.waits and not sets:
+        elif ends_wait and not sets:
             self.waits = False
             self.ask_to_explain()
             self.waits = True
-        elif sets and self.setup.is_counted and reading.option(offer.words, "--rate") == scene.measure.rate:
+        elif sets_limit:
             scene.use(number)
             if not scene.try_mail(should_wait=True):
                 yield f"`{answer.question}`, after which more than {number} are admitted"

@@ -10,7 +10,7 @@ SHOUTS = re.compile(r"(?<!NOT )(?<!not )\b(WAITS?|PAUSED|STOPPED)\b")
 DENIES = re.compile(r"\b(no mail|nothing)\b[^;:\n]*?\b(waits?|waiting)\b", re.I)
 COUNTS_WAITING = re.compile(r"\b[1-9]\d* messages?\b[^;:\n]*\bwaits?\b")
 FINDS_NOTHING = re.compile(r"\bis called\b|\bnot found\b|\bno such\b|\bno current\b|\bnothing is (known|counted)\b", re.I)
-CANNOT_APPLY = re.compile(r"(not|never) (appl|count|limit)|\brelay\b", re.I)
+CANNOT_APPLY = re.compile(r"(not|never) (appl|count|limit)|\bnothing\b", re.I)
 COMMAND = re.compile(r"""(?P<quote>['`])?\b(?P<command>slotshare\ (?:override\ +(?:set|clear)|resume|explain|sender)\b
                          (?(quote)[^'`\n]*|[^;\n]*))""", re.X)
 NUMBER = re.compile(r"NUMBER|N|LIMIT|[1-9]\d*")
@@ -25,6 +25,11 @@ def says_waits(line):
     """line: NAME: VERDICT: CAUSE; FURTHER CLAUSES"""
     verdict = ": ".join(line.partition(";")[0].split(": ")[:2])
     return bool(WAITS.search(DENIES.sub("", verdict)))
+
+
+def warnings(text):
+    """Return each message, with its indented lines, that says that something cannot apply."""
+    return [message for message in re.split(r"\n(?! )", text) if CANNOT_APPLY.search(message)]
 
 
 def figures(text, limit):

@@ -180,10 +180,10 @@ class Scene(Stage):
         self.note(f"$ {line}\n{done.stdout}{done.stderr}[exit {done.returncode}]")
         return Answer(line, done.returncode, done.stdout, done.stderr)
 
-    def change(self, line):
+    def change(self, line, until_committed=True):
         """On a busy machine, a cluster can be without a coordinator at any moment, and its members can be slow to confirm."""
         def attempt():
-            answer = self.ask(f"{line} --wait {self.options.patience}")
+            answer = self.ask(f"{line} --wait {self.options.patience}" if until_committed else line)
             return "no coordinator" not in answer.errors and answer
 
         return poll(attempt, self.options.patience, 0.5) or self.ask(line)
