@@ -286,7 +286,7 @@ TEST(rates) {
     "up "                                                                                          \
     "to 31 days), or -1 for none\n"
     static const char *const bad[] = {"x",     "1.5",       "1/0",  "1/2678401", "1000001", "-2",
-                                      "-1/5",  "1/2/3",     "/5",   "5/",        "0/5",     "5/1M",
+                                      "-1/5",  "1/2/3",     "/5",   "5/",        "0/0",     "5/1M",
                                       "5/32d", "5/2months", "5/0h", "5/1mo",     "5/h1",    "5 60",
                                       "+5",    "1/-1",      "1/2.5"};
     for (size_t i = 0; i < sizeof bad / sizeof *bad; i++) {
@@ -299,9 +299,6 @@ TEST(rates) {
     const struct support_wrong rows[] = {
         {"[host \"h\"]\n" THROTTLE "10000000/86400\n",
          "2: " THROTTLE "10000000/86400: N is at most 1000000: 1000000/8640 is the same average\n"},
-        {"[host \"h\"]\n" THROTTLE "0\n",
-         "2: " THROTTLE "0: write N/S, or -1 for none; to close, write "
-         "cluster_max_outbound_connections = 0\n"},
         {"[global]\n" MAX "1\n" THROTTLE "1\ncount_per = binding\n",
          "3: count_per would also apply to this rate, and not only to connections: write the rate "
          "in a [limit] section\n"},
@@ -311,6 +308,8 @@ TEST(rates) {
     };
     SUPPORT_WRONG(rows);
     (void)support_conf("[global]\n" THROTTLE "1000000/86400\ncount_per = binding\n");
+    assert_int_equal(support_conf("[global]\n" THROTTLE "0\n")->limit[0].limit, 0);
+    assert_int_equal(support_conf("[global]\n" THROTTLE "0/h\n")->limit[0].seconds, 3600);
     assert_int_equal(support_conf("[global]\n" THROTTLE "5 / 60\n")->limit[0].seconds, 60);
     assert_int_equal(support_conf("[global]\n" THROTTLE "5/2h\n")->limit[0].seconds, 7200);
     assert_int_equal(support_conf("[global]\n" THROTTLE "5/31d\n")->limit[0].seconds, 2678400);
