@@ -104,6 +104,7 @@ struct question {
     const char *binding;            /* "": none */
     bool yields;                    /* the next slot of some limit is for a binding with priority */
     struct decision_facts decisive; /* of the decisive limit so far */
+    uint64_t decisive_rank;         /* its rank_of_limit() */
 };
 
 /* Return whether the next slot of this counter is reserved for another binding, which has
@@ -255,25 +256,34 @@ static void begin_explanation(const struct readonly_view *view, struct slotshare
     out->another_host = 1;
 }
 
-/* Return whether a limit explains the answer better than the decisive one so far. Prefer a limit
- * that is too small for the message, then one that refuses, then one that would refuse if it
- * were enforced. */
-static bool is_more_decisive(const struct slotshare_limit *limit,
-                             const struct decision_facts *facts,
-                             const struct slotshare_explanation *so_far,
-                             const struct decision_facts *decisive_facts) {
-    if (facts->too_small && !decisive_facts->too_small) {
-        return true;
+/* Return how well a limit explains the answer, which is about for how many milliseconds it refuses.
+ * A connection can end at any time, so a full limit of them must not hide a quota that is used up.
+ */
+static uint64_t rank_of_limit(const struct segment *segment,
+                              const struct slotshare_explanation *why,
+                              const struct slotshare_limit *limit,
+                              const struct decision_facts *facts) {
+    enum { HAS_ROOM, ONLY_OBSERVED, BRIEF_MS = 1000 };
+
+    if (facts->too_small) {
+        return UINT64_MAX;
     }
-    if (so_far->would_admit && !limit->would_admit) {
-        return true;
+    if (limit->would_admit) {
+        return facts->has_room ? HAS_ROOM : ONLY_OBSERVED;
     }
-    return decisive_facts->has_room && !facts->has_room;
+    if (limit->limit == 0) {
+        return UINT64_MAX - 1;
+    }
+    if (refusal_decide(segment, why, limit, facts) != SLOTSHARE_REFUSAL_FULL) {
+        return BRIEF_MS;
+    }
+
+    const uint64_t wait_ms = MIN(limit->retry_ms, UINT64_C(1000) * limit->seconds);
+    return MAX(wait_ms, BRIEF_MS);
 }
 
 static int add_limit_to_explanation(struct question *question, const struct ruleset_match *match,
                                     struct slotshare_explanation *out) {
-    struct decision_facts *decisive_facts = &question->decisive;
     struct slotshare_limit *limit = &out->counter[out->count];
     struct decision_facts facts;
     const int result = explain_limit(question, match, limit, &facts);
@@ -281,9 +291,11 @@ static int add_limit_to_explanation(struct question *question, const struct rule
         return result;
     }
 
-    if (out->count == 0 || is_more_decisive(limit, &facts, out, decisive_facts)) {
+    const uint64_t rank = rank_of_limit(&question->view.segment, out, limit, &facts);
+    if (out->count == 0 || rank > question->decisive_rank) {
         out->decisive = out->count;
-        *decisive_facts = facts;
+        question->decisive = facts;
+        question->decisive_rank = rank;
     }
 
     /* All limits must admit. Another MX host can help only if each limit that refuses counts just

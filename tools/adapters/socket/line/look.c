@@ -71,9 +71,19 @@ static bool is_new_mail_of_exim(const struct request *request) {
     return request->burst && request->hooks != NULL;
 }
 
+/* Limits are acquired in their order, so mail waits at the first that refuses. */
+static const struct slotshare_limit *limit_to_wait_at(const struct slotshare_explanation *why) {
+    for (uint32_t i = 0; i < why->count; i++) {
+        if (!why->counter[i].would_admit) {
+            return &why->counter[i];
+        }
+    }
+    return &why->counter[why->decisive];
+}
+
 bool has_too_many_waiters(const struct service *service, const struct request *request,
                           const struct slotshare_explanation *why) {
-    const struct slotshare_limit *limit = &why->counter[why->decisive];
+    const struct slotshare_limit *limit = limit_to_wait_at(why);
     int64_t max_waiters = request->waiters;
     if (request->burst) {
         max_waiters = max_waiters_for_new_mail(limit, request->waiters);
