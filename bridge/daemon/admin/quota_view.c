@@ -15,9 +15,11 @@
 
 #include <string.h>
 
+#include "base/macros.h"
 #include "bridge/daemon/admin/reply.h"
 #include "bridge/daemon/base/members.h"
 #include "bridge/daemon/status/health_quota.h"
+#include "bridge/daemon/status/usage_gossip.h"
 
 enum {
     CANDIDATES = 32, /* the command "quotas" looks at so many of the most used quotas */
@@ -33,6 +35,7 @@ struct breakdown {
     int64_t assumed;      /* the part of `counted` that is only assumed */
     int64_t rest;         /* the part of the limit that no member in contact counts or may send */
     uint64_t released_at; /* as stated_usage_released_at() */
+    bool awaits_reports;  /* a member in contact has not yet said what it counts */
     json_t *reasons;
 };
 
@@ -95,18 +98,28 @@ static int32_t add_own_usage(struct breakdown *breakdown) {
     return counter.in_use;
 }
 
+/* A silent member needs no report, because its part is set aside. */
+static bool is_yet_to_report(const struct daemon *daemon, const struct member_status *status) {
+    const struct usage_member_state state =
+        usage_member_state(daemon->totals, status->member->place);
+
+    return !status->witness && !status_is_silent(status) &&
+           (state.incomplete || state.connections < 0);
+}
+
 /* Add what each member counts, and subtract from `rest` what it counts or may still send. A member
  * that reports no usage of the counter has its base share. */
 static void add_usage_of_members(struct breakdown *breakdown, const struct share_holders *holders) {
     const struct daemon *daemon = breakdown->daemon;
     const uint64_t hash = name_hash(breakdown->match.counter, breakdown->match.length);
+    int64_t of_leavers = 0;
 
     status_each_member(&daemon->status, each) {
         const struct member *member = each->member;
         struct member_usage usage = {
             .share = base_share_of(holders, member->hash, hash, breakdown->match.limit)};
-        (void)member_usage(daemon->totals, breakdown->match.counter, member->place, daemon->now,
-                           &usage);
+        const bool is_reported = member_usage(daemon->totals, breakdown->match.counter,
+                                              member->place, daemon->now, &usage);
         if (member->self) {
             usage.in_use = add_own_usage(breakdown);
         } else {
@@ -114,11 +127,21 @@ static void add_usage_of_members(struct breakdown *breakdown, const struct share
                                        (struct control_assumed_sum){.count = usage.assumed,
                                                                     .cause = usage.assumed_cause,
                                                                     .left_ms = usage.assumed_ms});
+            breakdown->awaits_reports |= !is_reported && is_yet_to_report(daemon, each);
         }
 
         const bool can_send = usage.share > usage.in_use && !status_is_silent(each);
         const int32_t taken = can_send ? usage.share : usage.in_use;
         breakdown->rest -= taken;
+        if (member->position >= 0 && member_hands_over_quotas(daemon, member)) {
+            of_leavers += usage.in_use;
+        }
+    }
+
+    /* Do not count twice what a leaving member has handed over. */
+    if (breakdown->match.seconds > CONF_SECONDS_STORED) {
+        breakdown->counted = MAX(breakdown->counted - of_leavers, of_leavers);
+        breakdown->assumed = MIN(breakdown->assumed, breakdown->counted);
     }
 }
 
@@ -249,7 +272,7 @@ json_t *quota_breakdown(struct daemon *daemon, const char *counter) {
         is_shared &&
         (daemon_coordinator(daemon) == 0 || core_has_minority_leader(daemon->core, daemon->now));
     /* clang-format off */
-    return json_pack("{s:o, s:i, s:I, s:I, s:I, s:b, s:b, s:o}",
+    return json_pack("{s:o, s:i, s:I, s:I, s:I, s:b, s:b, s:b, s:o}",
         "counter", text_to_json_string(breakdown.match.counter),
         "limit", breakdown.match.limit,
         "sent", (json_int_t)(breakdown.counted - breakdown.assumed),
@@ -257,6 +280,7 @@ json_t *quota_breakdown(struct daemon *daemon, const char *counter) {
         "set_aside", set_aside,
         "stored", breakdown.match.seconds > CONF_SECONDS_STORED,
         "lacks_coordinator", lacks_coordinator,
+        "awaits_reports", breakdown.awaits_reports,
         "reasons", breakdown.reasons);
     /* clang-format on */
 }

@@ -10,3 +10,7 @@ void daemon_gossip_and_sum_usage(struct daemon *daemon);
 /** Store the usage, the health reports, the time and the release that a member has sent. */
 void daemon_usage_receive(struct daemon *daemon, struct member *member,
                           const struct wire_totals *message);
+
+/** Return whether a member holds no shares under the promised or committed configuration. Its last
+ * report can still have usage that its heir's has, too (hand_over.h). */
+bool member_hands_over_quotas(const struct daemon *daemon, const struct member *member);

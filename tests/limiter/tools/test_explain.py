@@ -38,7 +38,7 @@ def stanzas(scopes):
 def one_counter(found):
     """What stands in `counters`, when there is one: the same as outside of it."""
     fields = ("counter", "scope", "limit", "observed", "reserve", "option", "section", "file", "line", "source", "cause", "until", "base_limit",
-              "opening_share", "share", "in_use", "cluster_in_use", "would_admit")
+              "opening_share", "share", "in_use", "cluster_in_use", "would_admit", "refusal", "commands")
     return {field: found[field] for field in fields if field in found}
 
 
@@ -224,7 +224,7 @@ class FromSegment(Case):
         self.make_segment()
         found = self.explain("--host", HOST)
         self.assertEqual(set(found), {
-            "cause", "until", "base_limit",
+            "cause", "until", "base_limit", "refusal", "commands",
             "format", "answer", "from", "binding", "sender", "domain", "host", "counter", "scope", "limit", "reserve",
             "clustered", "option", "section", "file", "line", "source", "share", "in_use", "cluster_in_use", "session", "would_admit",
             "observed", "reason", "scopes", "holders", "answered", "nodes", "waits", "counters", "decided_by"})

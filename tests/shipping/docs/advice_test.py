@@ -15,7 +15,7 @@ from kit.paths import SOURCE
 PRODUCT = [path for top in ("bridge", "shm", "tools") for path in (SOURCE / top).rglob("*.c")]
 TABLE = Path(__file__).with_name("advice.tsv")
 # Besides these, each file that reports a problem is read. The last two explain a refusal, and a broken segment.
-DISPLAYS = ("tools/slotshare/explain/*.c", "tools/slotshare/commands/status.c",
+DISPLAYS = ("tools/slotshare/explain/*.c", "tools/slotshare/commands/status.c", "shm/monitor/limit_command.c",
             "bridge/web/*.js", "shm/api/views/explain*.c", "shm/api/views/stat.c")
 # This one reports why a bridge waits to start. The table has those reasons, but its other errors reach no display.
 EXEMPT = "bridge/daemon/startup.c"

@@ -18,6 +18,7 @@
 
 #include "conf/base/name.h"
 #include "tools/slotshare/override_target.h"
+#include "tools/slotshare/typed_address.h"
 
 static bool connection_names_are_valid(const struct slotshare_section *names) {
     char name[SLOTSHARE_DOMAIN_MAX + 1];
@@ -174,8 +175,11 @@ static int resolve_address_to_counter(const struct command *self, struct setting
         return command_print_usage_error(self, "--address goes with --limit, --domain and --host");
     }
 
+    char buffer[SOURCE_ADDRESS_SIZE];
+    const char *address =
+        typed_address_as_counted(&settings->client, /* file = */ NULL, settings->address, buffer);
     settings->section.binding = settings->address_identity;
-    return address_join_options(self, NULL, settings->address, settings->address_identity);
+    return address_join_options(self, NULL, address, settings->address_identity);
 }
 
 /* Complete settings->section with the counter or section that --sender stands for. For 'set',

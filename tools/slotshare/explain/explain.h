@@ -53,6 +53,7 @@ struct findings {
     struct snapshot snapshot; /* of the decisive counter alone */
     json_t *changes;          /* the overrides and paces, from changes_list() */
     json_t *status;           /* the bridge's status; NULL: it does not answer */
+    enum slotshare_refusal refusal[SLOTSHARE_LIMITS_MAX]; /* of each counter in `why` */
     /* The parts of each quota in `why`; read them with explain_quota_breakdown_of(). */
     json_t *quota[SLOTSHARE_LIMITS_MAX];
     const json_t *queue; /* the row of the longest queue under `why`, on all hosts; NULL: none */
@@ -83,6 +84,12 @@ static inline const struct slotshare_limit *explain_decisive_limit(const struct 
 static inline const struct slotshare_detail *
 explain_details_of_limit(const struct findings *facts, const struct slotshare_limit *limit) {
     return &facts->detail[limit - facts->why.counter];
+}
+
+/** Return why a limit of facts->why refuses the mail. */
+static inline enum slotshare_refusal explain_refusal_of(const struct findings *facts,
+                                                        const struct slotshare_limit *limit) {
+    return facts->refusal[limit - facts->why.counter];
 }
 
 /** Return what of a rate limit was sent, is assumed, and is set aside; NULL: no bridge has said. */
@@ -129,9 +136,6 @@ void explain_write_sender_at_limit(FILE *line, const struct findings *facts);
 
 /** Add a clause if the last refusal is about the rate of a sender's domain, and slows no mail. */
 void explain_write_ignored_domain_rate(FILE *line, const struct findings *facts);
-
-/** Write why the decisive limit admits or refuses the mail, with times in words. */
-void explain_format_reason(const struct findings *facts, char *out, size_t size);
 
 /** Return the line that answers whether mail flows. free() it. NULL: out of memory */
 char *explain_summary_line(const struct findings *facts);

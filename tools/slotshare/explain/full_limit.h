@@ -7,12 +7,5 @@
  * " (mta1 3, mta2 2, mta3 down)". Write nothing if there are neither. */
 void explain_write_slot_holders(FILE *line, const struct findings *facts);
 
-/** Return "used", or "counted" if a part of the usage of a rate limit is only assumed. */
-const char *verb_for_rate_limit_usage(const struct findings *facts,
-                                      const struct slotshare_limit *limit);
-
 /** Write the verdict that mail waits, with its cause and the decisive limit's override. */
 void explain_write_why_mail_waits(FILE *line, const struct findings *facts);
-
-/** Write the commands that help against the decisive limit, if there are any. */
-void explain_write_remedy_for_full_limit(FILE *line, const struct findings *facts);

@@ -26,50 +26,41 @@ static const char *null_if_empty(const char *name) {
     return *name != '\0' ? name : NULL;
 }
 
-static bool limit_applies_to_receiver(const struct findings *facts,
-                                      const struct conf_limit *limit) {
+/* Return whether a row of the table of mail is that of a limit for senders which covers the
+ * receiver, and is full. */
+static bool row_shows_full_limit(const struct findings *facts, const json_t *row,
+                                 const struct conf_limit *limit, slotshare *handle) {
     const struct slotshare_connection *to = &facts->connection;
-    return section_matches_name(facts->conf, limit, PART_DOMAIN, null_if_empty(to->domain)) &&
-           section_matches_name(facts->conf, limit, PART_HOST, null_if_empty(to->host));
-}
-
-/* Return whether this host reports mail for the receiver that waits for some limit for senders. */
-static bool senders_delay_local_mail(const struct findings *facts) {
-    return facts->local_mail.held_by_senders > 0;
-}
-
-/* Return whether a row of the table of mail belongs to this [limit], and is full. */
-static bool row_shows_limit_is_full(const struct findings *facts, const json_t *row,
-                                    const struct conf_limit *limit, slotshare *handle) {
     const char *row_name = field_text(row, "name");
-    const char *limit_name = limit->binding; /* a [limit] keeps its name in this field */
-    char counter[2 * SLOTSHARE_COUNTER_MAX]; /* room for a row's name and a suffix */
+    struct name_parts name;
 
-    /* The names of the limit's counters begin with "limit:NAME". The row's name must end there, or
-     * continue with the sender after a comma. */
-    const size_t prefix_length = (size_t)snprintf(counter, sizeof counter, "limit:%s", limit_name);
-    const bool is_per_sender = conf_counts_per_sender(limit);
-    const char after_prefix = is_per_sender ? ',' : '\0';
-    if (strncmp(row_name, counter, prefix_length) != 0 || row_name[prefix_length] != after_prefix) {
+    /* A [limit] keeps its name in the field `binding`. */
+    if (!conf_is_by_sender(limit) || !name_split_counter(row_name, &name) || name.limit == NULL ||
+        strcmp(name.limit, limit->binding) != 0) {
+        return false;
+    }
+    if (!section_matches_name(facts->conf, limit, PART_DOMAIN, null_if_empty(to->domain)) ||
+        !section_matches_name(facts->conf, limit, PART_HOST, null_if_empty(to->host))) {
         return false;
     }
 
     /* A sender's limit can be full on another host. This host sees that only by the queued mail. */
-    if ((is_per_sender || senders_delay_local_mail(facts)) && field_number(row, "queued") > 0) {
+    if (field_number(row, "queued") > 0 &&
+        (counter_is_of_sender(row_name) || facts->local_mail.held_by_senders > 0)) {
         return true;
     }
 
-    /* Otherwise ask this host's counter. Its full name ends in a suffix such as ",messages". */
+    /* Otherwise ask the counter. Its full name ends in a suffix such as ",messages". */
+    char counter[2 * SLOTSHARE_COUNTER_MAX];
     struct slotshare_explanation why;
     (void)snprintf(counter, sizeof counter, "%s%s", row_name, name_option[limit->option].suffix);
-    if (slotshare_explain_counter(handle, counter, &why) != SLOTSHARE_OK || why.would_admit) {
+    if (slotshare_explain_counter(handle, counter, &why) != SLOTSHARE_OK) {
         return false;
     }
 
-    /* A quota also refuses below its share, but only until the bridge has stored its usage. That
-     * does not count as full. */
-    const struct slotshare_limit *refusing = &why.counter[why.decisive];
-    return refusing->in_use >= refusing->share;
+    const enum slotshare_refusal refusal =
+        slotshare_explain_refusal(handle, &why, /* index = */ 0, /* recipients = */ 1);
+    return refusal == SLOTSHARE_REFUSAL_FULL || refusal == SLOTSHARE_REFUSAL_CLOSED;
 }
 
 struct mail_figures explain_mail_of_this_host(const struct findings *facts, const char *counter) {
@@ -85,54 +76,16 @@ struct mail_figures explain_mail_of_this_host(const struct findings *facts, cons
     return sum;
 }
 
-/* Return whether any limit of the connection is finite, and is not only observed. */
-static bool connection_has_enforced_limit(const struct findings *facts) {
-    bool has_limit = false;
-    for (uint32_t i = 0; i < facts->why.count; i++) {
-        const struct slotshare_limit *limit = &facts->why.counter[i];
-        if (limit->limit >= 0 && !limit->observed) {
-            has_limit = true;
-        }
-    }
-    return has_limit;
-}
-
 /* Return whether it is certain that none of the queued mail in a sender's row is for this receiver.
  * Only this host's reports can show that: they have mail in the sender's row, but the receiver's
  * rows have none that waits for a sender's limit. This requires that the receiver has a limit. */
 static bool row_surely_lacks_mail_for_receiver(const struct findings *facts, const json_t *row) {
-    if (!connection_has_enforced_limit(facts)) {
-        return false;
+    bool has_enforced_limit = false;
+    for (uint32_t i = 0; i < facts->why.count; i++) {
+        has_enforced_limit |= facts->why.counter[i].limit >= 0 && !facts->why.counter[i].observed;
     }
-    return explain_mail_of_this_host(facts, field_text(row, "name")).queued > 0 &&
-           facts->local_mail.held_by_senders == 0;
-}
-
-/* Return whether `limit` is a limit for senders that covers the receiver, and `row` is a full
- * row of that limit which may have mail for the receiver. */
-static bool sender_limit_may_delay_mail(const struct findings *facts,
-                                        const struct conf_limit *limit, const json_t *row,
-                                        slotshare *handle) {
-    if (!conf_is_by_sender(limit) || !limit_applies_to_receiver(facts, limit)) {
-        return false;
-    }
-    return row_shows_limit_is_full(facts, row, limit, handle) &&
-           !row_surely_lacks_mail_for_receiver(facts, row);
-}
-
-static bool row_has_mail(const json_t *row) {
-    return !field_equals(row, "state", MAIL_EMPTY);
-}
-
-/* Return whether a row has mail, and belongs to any limit for senders that may delay the receiver's
- * mail. */
-static bool row_may_delay_mail(const struct findings *facts, const json_t *row, slotshare *handle) {
-    for (size_t i = 0; row_has_mail(row) && i < facts->conf->limits; i++) {
-        if (sender_limit_may_delay_mail(facts, &facts->conf->limit[i], row, handle)) {
-            return true;
-        }
-    }
-    return false;
+    return has_enforced_limit && facts->local_mail.held_by_senders == 0 &&
+           explain_mail_of_this_host(facts, field_text(row, "name")).queued > 0;
 }
 
 const json_t *explain_find_sender_at_limit(const struct findings *facts, slotshare *handle) {
@@ -146,8 +99,14 @@ const json_t *explain_find_sender_at_limit(const struct findings *facts, slotsha
     size_t i;
     const json_t *row;
     json_array_foreach(json_object_get(facts->snapshot.mail, "limits"), i, row) {
-        if (row_may_delay_mail(facts, row, handle)) {
-            return row;
+        if (field_equals(row, "state", MAIL_EMPTY) ||
+            row_surely_lacks_mail_for_receiver(facts, row)) {
+            continue;
+        }
+        for (size_t k = 0; k < facts->conf->limits; k++) {
+            if (row_shows_full_limit(facts, row, &facts->conf->limit[k], handle)) {
+                return row;
+            }
         }
     }
     return NULL;
@@ -160,7 +119,7 @@ void explain_write_sender_at_limit(FILE *line, const struct findings *facts) {
     }
 
     /* Only this host's reports can confirm that senders' limits delay the receiver's mail. */
-    const char *caveat = senders_delay_local_mail(facts) ? "" : "perhaps unrelated: ";
+    const char *caveat = facts->local_mail.held_by_senders > 0 ? "" : "perhaps unrelated: ";
     fprintf(line, "\n%s%s is full", caveat, field_text(row, "name"));
     if (field_number(row, "queued") > 0) {
         fprintf(line, ", with %" PRId64 " queued for all receivers", field_number(row, "queued"));

@@ -12,6 +12,7 @@
 
 #include "conf/base/sender.h"
 #include "shm/monitor/format/json.h"
+#include "tools/slotshare/explain/advice.h"
 #include "tools/slotshare/explain/explain.h"
 
 enum { FORMAT_VERSION = 1 }; /* increase it when the meaning of a field changes */
@@ -67,13 +68,18 @@ static json_t *usage_fields_json(const struct findings *facts,
     size_t cursor = 0;
     const json_t *override = explain_next_override_of_limit(facts, limit, &cursor);
     json_t *lowered = json_object_get(override, "lowered");
+    const struct limit_subject subject = explain_subject_of(facts, limit);
+    const enum slotshare_refusal refusal = explain_refusal_of(facts, limit);
 
     /* clang-format off */
-    return json_pack("{s:i, s:i, s:i, s:b, s:O*}",
+    return json_pack("{s:i, s:i, s:i, s:b, s:s, s:o, s:O*}",
                      "share", limit->share,
                      "in_use", limit->in_use,
                      "cluster_in_use", limit->cluster_in_use,
                      "would_admit", limit->would_admit,
+                     "refusal", describe_refusal_name(refusal),
+                     "commands", limit_commands_json(&subject, refusal, LIMIT_COMMAND_NUMBER,
+                                                     EXPLAIN_OVERRIDE_TIME),
                      "lowered", lowered);
     /* clang-format on */
 }

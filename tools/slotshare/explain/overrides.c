@@ -44,18 +44,6 @@ static bool find_section_of_counter(const struct slotshare_limit *limit,
     return out->scope != SLOTSHARE_SCOPE_NONE && out->scope <= limit->scope;
 }
 
-/* A cursor passes over the list of `count` overrides twice, so that those of the counter come
- * before those of its whole section. Its value is pass * count + index. */
-enum pass { PASS_OF_COUNTER, PASS_OF_SECTION, PASSES };
-
-static enum pass pass_of_cursor(size_t cursor, size_t count) {
-    return cursor < count ? PASS_OF_COUNTER : PASS_OF_SECTION;
-}
-
-static size_t index_of_cursor(size_t cursor, size_t count) {
-    return cursor < count ? cursor : cursor - count;
-}
-
 const json_t *explain_next_override_of_limit(const struct findings *facts,
                                              const struct slotshare_limit *limit, size_t *cursor) {
     const json_t *overrides = json_object_get(facts->changes, "overrides");
@@ -74,81 +62,59 @@ const json_t *explain_next_override_of_limit(const struct findings *facts,
     char escaped_counter[TEXT_ESCAPED(SLOTSHARE_COUNTER_MAX)]; /* as JSON has it */
     text_escape(escaped_counter, sizeof escaped_counter, limit->counter);
 
-    while (*cursor < PASSES * count) {
-        const enum pass pass = pass_of_cursor(*cursor, count);
-        const size_t index = index_of_cursor(*cursor, count);
-        (*cursor)++;
-
-        const json_t *override = json_array_get(overrides, index);
+    /* Pass over the list twice, so that those of the counter come before those of its section. */
+    while (*cursor < 2 * count) {
+        const bool is_first_pass = *cursor < count;
+        const json_t *override = json_array_get(overrides, (*cursor)++ % count);
         const char *counter = field_text(override, "counter");
-        const char *target = field_text(override, "of");
-        if (pass == PASS_OF_COUNTER) {
-            if (strcmp(counter, escaped_counter) == 0) {
-                return override;
-            }
-        } else if (*counter == '\0') {
-            if (strcmp(target, own_section.text) == 0 || strcmp(target, new_section) == 0) {
-                return override;
-            }
+        const bool is_of_section =
+            *counter == '\0' && (field_equals(override, "of", own_section.text) ||
+                                 field_equals(override, "of", new_section));
+
+        if (is_first_pass ? strcmp(counter, escaped_counter) == 0 : is_of_section) {
+            return override;
         }
     }
     return NULL;
 }
 
-/* Set match->limit to the limit that a scope, and not a [limit], has for the option of this
- * counter. */
-static void take_limit_of_scope(const struct ruleset_matches *all, const struct name_parts *name,
-                                struct ruleset_match *match) {
-    match->limit = SLOTSHARE_UNLIMITED;
-    for (uint32_t i = 0; i < all->count; i++) {
-        const bool is_scope_of_option =
-            all->match[i].scope != SLOTSHARE_SCOPE_LIMIT && all->match[i].option == name->option;
-        if (is_scope_of_option) {
-            match->limit = all->match[i].limit;
+/* Return the limit that the file alone has for the connections of a counter. */
+static int limit_in_file(const struct findings *facts, const char *counter) {
+    struct ruleset_matches all = {.count = 1};
+    struct ruleset rules = {.size = 0};
+    void *compiled = NULL;
+    int limit = SLOTSHARE_UNLIMITED;
+
+    if (facts->conf == NULL || ruleset_compile(facts->conf, &compiled, &rules.size) != 0) {
+        return limit;
+    }
+
+    /* If the file has no counter of that name, find the scope that would apply instead. */
+    rules.base = compiled;
+    if (ruleset_resolve_counter(&rules, counter, all.match) == SLOTSHARE_OK ||
+        ruleset_resolve(&rules, &facts->connection, /* message = */ false, &all) == SLOTSHARE_OK) {
+        for (uint32_t i = 0; i < all.count; i++) {
+            if (all.match[i].scope != SLOTSHARE_SCOPE_LIMIT && all.match[i].option == CONF_OPEN) {
+                limit = all.match[i].limit;
+            }
         }
     }
-}
-
-/* Set match->limit to what the rules have for a counter, or leave it if they have nothing. `name`
- * is the split name of the counter, and `matches` is scratch space. */
-static void find_limit_in_rules(const struct ruleset *rules, const struct findings *facts,
-                                const struct slotshare_limit *limit, const struct name_parts *name,
-                                struct ruleset_matches *matches, struct ruleset_match *match) {
-    const bool is_in_file = ruleset_resolve_counter(rules, limit->counter, match) == SLOTSHARE_OK;
-    if (is_in_file || name->limit != NULL) {
-        return;
-    }
-
-    /* An override has created the counter's section, so use the scope that would apply instead. */
-    const bool of_messages = conf_counts_messages(name->option);
-    if (ruleset_resolve(rules, &facts->connection, of_messages, matches) == SLOTSHARE_OK) {
-        take_limit_of_scope(matches, name, match);
-    }
+    free(compiled);
+    return limit;
 }
 
 int limit_without_override(const struct findings *facts, const struct slotshare_limit *limit,
                            const json_t *override) {
     const json_t *lowered = json_object_get(override, "lowered");
-    struct name_parts name;
-    struct ruleset_match match = {.limit = SLOTSHARE_UNLIMITED};
-    struct ruleset rules = {.size = 0};
-    void *compiled_rules = NULL;
+    const struct slotshare_detail *detail = explain_details_of_limit(facts, limit);
 
     if (lowered != NULL) {
         return (int)field_number(lowered, "from");
     }
 
-    /* The segment has the override in its rules, so compile those of the file alone. */
-    const bool can_look_up = facts->conf != NULL && name_split_counter(limit->counter, &name);
-    if (can_look_up && ruleset_compile(facts->conf, &compiled_rules, &rules.size) == 0) {
-        struct ruleset_matches matches;
-        rules.base = compiled_rules;
-
-        find_limit_in_rules(&rules, facts, limit, &name, &matches, &match);
-    }
-
-    free(compiled_rules);
-    return match.limit;
+    /* A section that only an override makes has no line, and hides the one that it replaces. */
+    const bool is_in_file = detail->line != 0 || limit->scope == SLOTSHARE_SCOPE_LIMIT;
+    return is_in_file ? detail->base_limit : limit_in_file(facts, limit->counter);
 }
 
 bool override_creates_new_section(const json_t *override, const struct slotshare_limit *limit) {
@@ -164,50 +130,19 @@ bool override_is_in_force(const json_t *override, const struct slotshare_limit *
            field_number(override, "limit") == limit->limit;
 }
 
-/* Return whether `next` explains a limit better than the override that is chosen so far. The first
- * override whose number is the limit stays chosen, unless a later one is still pending. */
-static bool replaces_choice(const json_t *next, const json_t *chosen,
-                            const struct slotshare_limit *limit) {
-    const bool chosen_sets_limit = chosen != NULL && field_number(chosen, "limit") == limit->limit;
-    if (!chosen_sets_limit) {
-        return true;
-    }
-    return !override_is_in_force(next, limit);
-}
-
 const json_t *explain_find_override_of_limit(const struct findings *facts,
                                              const struct slotshare_limit *limit) {
     const json_t *chosen = NULL;
+    const json_t *next;
     size_t cursor = 0;
 
-    for (;;) {
-        const json_t *next = explain_next_override_of_limit(facts, limit, &cursor);
-        if (next == NULL) {
-            return chosen;
-        }
-
-        if (replaces_choice(next, chosen, limit)) {
+    while ((next = explain_next_override_of_limit(facts, limit, &cursor)) != NULL) {
+        const bool is_settled = chosen != NULL && field_number(chosen, "limit") == limit->limit;
+        if (!is_settled || !override_is_in_force(next, limit)) {
             chosen = next;
         }
     }
-}
-
-/* Write who has set an override, and why.
- * @param lowered  the receiver's reply that has set it; NULL: the operator `user` has */
-static void write_author_and_reason(FILE *line, const json_t *override, const json_t *lowered,
-                                    const char *user) {
-    const char *reason;
-    if (lowered != NULL) {
-        fprintf(line, " by %s", "a receiver's reply");
-        reason = field_text(lowered, "reply");
-    } else {
-        fprintf(line, " by %s", *user != '\0' ? user : "an override");
-        reason = field_text(override, "reason");
-    }
-
-    if (*reason != '\0') {
-        fprintf(line, " (%s)", reason);
-    }
+    return chosen;
 }
 
 void explain_write_override_clause(FILE *line, const struct findings *facts,
@@ -243,7 +178,14 @@ void explain_write_override_clause(FILE *line, const struct findings *facts,
         const char *kind = *from.address != '\0' ? "the source address " : "";
         fprintf(line, " for %s%s%s%s", kind, from.binding, from.sender, from.address);
     }
-    write_author_and_reason(line, override, lowered, user);
+
+    const char *author = *user != '\0' ? user : "an override";
+    const char *reason =
+        lowered != NULL ? field_text(lowered, "reply") : field_text(override, "reason");
+    fprintf(line, " by %s", lowered != NULL ? "a receiver's reply" : author);
+    if (*reason != '\0') {
+        fprintf(line, " (%s)", reason);
+    }
 
     if (end > time(NULL)) {
         fprintf(line, " until %s, %s left", text_day_and_time(end).text,

@@ -33,8 +33,9 @@ bool explain_write_verdict_paused(FILE *line, const struct findings *facts) {
                 field_text(pause, "pause"));
         pause_write_circumstances(line, pause);
         fputs("\nend the pause:\t", line);
-        pause_write_command(line, "resume", &name);
-        explain_write_segment_options(line, facts);
+        struct limit_subject subject = explain_subject_of(facts, explain_decisive_limit(facts));
+        subject.counter = field_text(pause, "counter");
+        (void)limit_command_write_end(line, &subject, SLOTSHARE_REFUSAL_PAUSED);
         is_paused = true;
     }
 

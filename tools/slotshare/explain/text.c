@@ -19,6 +19,7 @@
 #include "shm/monitor/format/view.h"
 #include "tools/slotshare/explain/explain.h"
 #include "tools/slotshare/explain/lines.h"
+#include "tools/slotshare/explain/refusals.h"
 #include "tools/slotshare/override_list.h"
 
 enum { HOLDERS_SHOWN = 20, VALUE_COLUMN = 17 };
@@ -182,18 +183,19 @@ static void print_nodes(const struct findings *facts) {
 
 static void print_current_usage(const struct findings *facts) {
     const struct slotshare_explanation *why = &facts->why;
-    char reason[sizeof why->reason + 64];
 
     if (why->clustered) {
         print_text_field("session", why->session ? "valid" : "none: only the reserve may be used");
     }
-    print_text_field("would be", why->would_admit ? "admitted" : "refused");
+    if (!why->would_admit && explain_cluster_has_room(facts)) {
+        print_text_field("would be", "admitted, when this host has asked for a share");
+    } else {
+        print_text_field("would be", why->would_admit ? "admitted" : "refused");
+    }
     if (why->count > 1) {
         print_text_field("decided by", explain_decisive_limit(facts)->counter);
     }
-
-    explain_format_reason(facts, reason, sizeof reason);
-    print_text_field("because", reason);
+    print_text_field("because", why->reason);
 
     print_slot_holders(&facts->snapshot);
     print_nodes(facts);
