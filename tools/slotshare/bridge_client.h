@@ -9,8 +9,8 @@
 #include <slotshare/slotshare.h>
 #include <slotshare/stat.h>
 
+#include "shm/monitor/admin_client.h"
 #include "shm/util/cmdline.h"
-#include "tools/lib/admin_client.h"
 
 /** The segment that a command works on, and its bridge. Options set the first four fields. */
 struct bridge_client {

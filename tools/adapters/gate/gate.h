@@ -22,6 +22,7 @@
 #include <sys/types.h>
 
 #include "conf/base/name.h"
+#include "shm/monitor/admin_client.h"
 #include "shm/monitor/gate_state.h"
 #include "shm/system/clock.h"
 #include "shm/system/ip.h"
@@ -31,7 +32,6 @@
 #include "tools/adapters/lib/dns_cache.h"
 #include "tools/adapters/lib/service/service.h"
 #include "tools/adapters/lib/service/supervisor.h"
-#include "tools/lib/admin_client.h"
 #include "tools/lib/safe_call.h"
 
 enum {

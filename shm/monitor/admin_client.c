@@ -8,7 +8,7 @@
  *     {"slotshare":1,"ok":true,...}
  *
  * If no answer comes, the error message says what the operator can do about that. */
-#include "tools/lib/admin_client.h"
+#include "shm/monitor/admin_client.h"
 
 #include <errno.h>
 #include <stdio.h>
