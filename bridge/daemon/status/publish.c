@@ -103,7 +103,7 @@ static void log_new_floods(struct daemon *daemon, const struct problem_list *pro
         if (strcmp(row->kind, PROBLEM_FLOOD) == 0 &&
             problem_list_find(&daemon->status.problems, row->kind, NULL, row->about) == NULL) {
             log_event(daemon->log, LOG_LEVEL_WARNING, "sender_floods", "counter", row->about,
-                      "reason", row->cost, "note", row->command, NULL);
+                      "what", row->what, "reason", row->cost, "note", row->command, NULL);
         }
     }
 }

@@ -448,6 +448,7 @@ void mail_table_describe_json(FILE *out) {
         "    last_reply_at    its time, in seconds since 1970\n"
         "    accepted_at      the time of the last accepted message\n"
         "    floods           whether more mail waits than its sender may send in one period\n"
+        "    hosts            of a sender in a cluster: those on which its mail waits\n"
         "    outlives_queue   whether some mail will bounce before its turn\n"
         "    oldest_ms        age of the oldest queued message\n"
         "    empty_in_ms      estimated time until they are sent, if no more mail comes\n"

@@ -15,9 +15,10 @@
 #include <string.h>
 #include <time.h>
 
-#include "conf/base/sender.h"
+#include "conf/base/local_user.h"
 #include "shm/monitor/mail/reports.h"
 #include "shm/monitor/mail/table.h"
+#include "shm/monitor/senders/title.h"
 #include "shm/monitor/suggested_command.h"
 #include "shm/util/json_fields.h"
 
@@ -168,19 +169,39 @@ void problems_detect_in_mail_reports(const struct mail_reports *reports, struct 
 
 /* ---- the table ---- */
 
-void problem_add_flood(struct problem_list *out, const char *counter, const char *cost) {
-    char row_name[SLOTSHARE_COUNTER_MAX + 1];
-    char sender[SLOTSHARE_SENDER_MAX + 1];
-    char command[2 * PROBLEM_PART_MAX]; /* so that problem_add() sees if it is too long */
+/* Name a sender in an alarm. A local user's name means little without the host that has it. */
+static void name_sender(const char *sender, const json_t *hosts, char out[PROBLEM_PART_MAX]) {
+    memset(out, 0, PROBLEM_PART_MAX);
 
-    mail_row_name(counter, row_name);
-    const char *sender_part = mail_row_sender(row_name);
-    if (sender_part == NULL) {
+    FILE *text = fmemopen(out, PROBLEM_PART_MAX - 1, "w");
+    if (text == NULL) {
         return;
     }
 
-    (void)snprintf(sender, sizeof sender, "%.*s", (int)strcspn(sender_part, ","), sender_part);
-    suggested_command_format(command, sizeof command, "slotshare pause --from", sender);
+    if (sender_is_local_user(sender)) {
+        fputs(sender_title(sender).text, text);
+    } else {
+        fprintf(text, "sender %s", sender);
+    }
+    sender_write_hosts(text, hosts);
+    (void)fclose(text);
+}
+
+/* @param hosts  an array with the names of those that have its mail; NULL: a single host */
+static void add_flood(struct problem_list *out, const char *counter, const json_t *hosts,
+                      const char *cost) {
+    const struct sender_name sender = sender_of_counter(counter);
+    char row_name[SLOTSHARE_COUNTER_MAX + 1];
+    char who[PROBLEM_PART_MAX];
+    char command[2 * PROBLEM_PART_MAX]; /* so that problem_add() sees if it is too long */
+
+    if (*sender.text == '\0') {
+        return;
+    }
+
+    mail_row_name(counter, row_name);
+    name_sender(sender.text, hosts, who);
+    suggested_command_format(command, sizeof command, "slotshare pause --from", sender.text);
 
     const struct problem_facts facts = {.kind = PROBLEM_FLOOD,
                                         .level = PROBLEM_WARNING,
@@ -189,7 +210,14 @@ void problem_add_flood(struct problem_list *out, const char *counter, const char
                                         .cost = cost,
                                         .advice = "if the account is hacked, stop it",
                                         .command = command};
-    problem_add(out, &facts, "sender %s floods the queue", sender);
+    problem_add(out, &facts, "%s floods the queue", who);
+}
+
+void problem_add_flood(struct problem_list *out, const char *counter, const char *cost) {
+    json_t *hosts = *out->node != '\0' ? json_pack("[o]", text_to_json_string(out->node)) : NULL;
+
+    add_flood(out, counter, hosts, cost);
+    json_decref(hosts);
 }
 
 static void add_outlives_queue_problem(const json_t *row, struct problem_list *out) {
@@ -205,7 +233,16 @@ static void add_outlives_queue_problem(const json_t *row, struct problem_list *o
     (void)snprintf(cost, sizeof cost,
                    "its backlog of %" PRId64 " needs longer than Postfix keeps mail",
                    field_number(row, "queued"));
-    problem_add(out, &facts, "mail under %s will bounce before its turn", facts.about);
+
+    const struct sender_name sender = sender_of_counter(facts.about);
+    if (*sender.text == '\0') {
+        problem_add(out, &facts, "mail under %s will bounce before its turn", facts.about);
+        return;
+    }
+
+    char who[PROBLEM_PART_MAX];
+    name_sender(sender.text, json_object_get(row, "hosts"), who);
+    problem_add(out, &facts, "mail of %s will bounce before its turn", who);
 }
 
 /* Limits that are closed by their hours or by an override open again by themselves, so they do not
@@ -237,9 +274,8 @@ void problems_detect_in_mail_table(const json_t *table, struct problem_list *out
     json_t *row;
     json_array_foreach(json_object_get(table, "limits"), i, row) {
         if (field_is_true(row, "floods")) {
-            problem_add_flood(
-                out, field_text(row, "name"),
-                "more of its mail is waiting than it may send in one period of its limit");
+            add_flood(out, field_text(row, "name"), json_object_get(row, "hosts"),
+                      "more of its mail is waiting than it may send in one period of its limit");
         } else if (field_is_true(row, "outlives_queue") &&
                    !field_equals(row, "name", MAIL_ROW_OF_SENDERS)) {
             add_outlives_queue_problem(row, out);

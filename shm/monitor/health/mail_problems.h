@@ -10,7 +10,7 @@ void problems_detect_in_mail_reports(const struct mail_reports *reports, struct 
 /** Add the problems that only the sums of all hosts show (shm/monitor/mail/table.h). */
 void problems_detect_in_mail_table(const json_t *table, struct problem_list *out);
 
-/** Add that the sender of this counter or row floods. */
+/** Add that the sender of this counter floods this host. */
 void problem_add_flood(struct problem_list *out, const char *counter, const char *cost);
 
 /** Add that mail waits for a limit of 0 that applies to all receivers. */

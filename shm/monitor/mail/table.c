@@ -470,6 +470,32 @@ static json_t *row_json(const struct merged_row *row, bool is_reported) {
     return out;
 }
 
+static bool host_has_mail_in_row(const struct mail_host *host, const char *name) {
+    for (size_t i = 0; i < host->reports->count; i++) {
+        const struct mail_row *row = mail_report_find_row(host->reports->report[i], name);
+        if (row != NULL && row->mail.queued + row->mail.retrying > 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Name the hosts on which a sender's mail waits. A single host has no name. */
+static void set_hosts_of_sender(json_t *out, const char *row_name, const struct mail_host *host,
+                                size_t hosts) {
+    if (!counter_is_of_sender(row_name) || *host[0].name == '\0') {
+        return;
+    }
+
+    json_t *names = json_array();
+    for (size_t i = 0; i < hosts; i++) {
+        if (host_has_mail_in_row(&host[i], row_name)) {
+            (void)json_array_append_new(names, text_to_json_string(host[i].name));
+        }
+    }
+    set_key(out, "hosts", names);
+}
+
 /* The rows of senders come last. */
 static int compare_by_backlog(const void *one, const void *other) {
     const struct merged_row *a = one;
@@ -552,7 +578,9 @@ json_t *mail_table_merge(const struct mail_host *host, size_t hosts) {
 
         const size_t place = ++*of_kind;
         if (place <= MAIL_REPORT_LIMITS) {
-            (void)json_array_append_new(limits, row_json(&rows->row[i], /* is_reported = */ true));
+            json_t *row = row_json(&rows->row[i], /* is_reported = */ true);
+            set_hosts_of_sender(row, rows->row[i].name, host, hosts);
+            (void)json_array_append_new(limits, row);
         } else {
             rows->left_out |= rows->row[i].mail.queued > 0;
         }
