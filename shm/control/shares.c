@@ -18,6 +18,7 @@
 #include "shm/limits/excess.h"
 #include "shm/table/capacity.h"
 #include "shm/table/counter.h"
+#include "shm/table/rate_window.h"
 #include "shm/table/slot.h"
 #include "shm/table/throttle.h"
 #include "shm/wait/wait.h"
@@ -83,6 +84,15 @@ bool control_excess_time_left(const struct control *control, uint32_t index, int
 
     *left_ms = (int64_t)(deadline - clock_boot());
     return true;
+}
+
+uint64_t control_rate_expiry_ms(const struct control *control, uint32_t index, uint32_t count) {
+    const struct segment *segment = &control->handle->segment;
+    const struct counter *counter = counter_at(segment, index);
+    if (counter == NULL || !counter_is_rate(segment, counter)) {
+        return UINT64_MAX;
+    }
+    return rate_peek_expiry_ms(segment, index, count, clock_boot());
 }
 
 void control_untrack_idle_counter(const struct segment *segment, uint32_t index) {

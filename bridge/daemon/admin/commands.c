@@ -18,6 +18,7 @@
 #include "bridge/daemon/admin/files_query.h"
 #include "bridge/daemon/admin/quota_view.h"
 #include "bridge/daemon/admin/reply.h"
+#include "bridge/daemon/admin/senders_view.h"
 #include "bridge/daemon/audit/write.h"
 #include "bridge/daemon/base/members.h"
 #include "bridge/daemon/config/propose.h"
@@ -263,6 +264,7 @@ static const struct {
     {"nodes", admin_answer_nodes, .on_single_host = true},
     {"pauses", admin_answer_pauses, .on_single_host = true},
     {"quotas", admin_answer_quotas, .on_single_host = true},
+    {"senders", admin_answer_senders, .on_single_host = true},
     {"set-used", stated_usage_answer_begin, .on_single_host = true},
     {"set-used-result", stated_usage_answer_result, .on_single_host = true},
     {"from", admin_answer_node_counters, .on_single_host = false},

@@ -52,6 +52,7 @@ struct reporter {
     uint32_t sweep_mark;     /* this node's count of its sweeps */
     bool has_gap;            /* a message of the present sweep was lost */
     bool incomplete;         /* a message was lost since the last complete sweep */
+    bool has_whole_sweep;    /* a sweep has arrived completely */
     bool no_session;
     uint32_t connections; /* as on the wire: see decode_connections() */
 };

@@ -25,6 +25,11 @@ static const struct problem_table rates_table = {
 static const struct problem_table audit_log_table = {
     .name = "changes", .when_full = "it no longer reaches back a week", .is_record = true};
 
+bool health_member_may_omit_rates(const struct daemon *daemon, const struct member *member) {
+    return problem_list_find(&daemon->status.problems, PROBLEM_RECORD, member->name,
+                             rates_table.name) != NULL;
+}
+
 static void add_full_table_problems(const struct daemon *daemon, struct problem_list *out) {
     if (daemon->conf->clustered) {
         problem_add_if_table_is_full(out, &cluster_usage_table,

@@ -1,0 +1,213 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * Answer the admin command "senders" (senders_view.h) from the usage table. That takes one pass
+ * over its at most USAGE_COUNTERS_MAX rows. The segment, which can have a million counters, is
+ * scanned by the client.
+ */
+#include "bridge/daemon/admin/senders_view.h"
+
+#include <string.h>
+
+#include "base/macros.h"
+#include "base/time_units.h"
+#include "bridge/daemon/admin/quota_view.h"
+#include "bridge/daemon/admin/reply.h"
+#include "bridge/daemon/status/health_quota.h"
+#include "bridge/daemon/status/health_tables.h"
+#include "conf/base/sender.h"
+#include "shm/monitor/senders/ranking.h"
+#include "shm/util/json_fields.h"
+
+enum { REQUESTED_MAX = 200 }; /* of a request's "counters"; further ones are ignored */
+
+/* ---- gaps ---- */
+
+enum gap { GAP_NONE, GAP_SILENT, GAP_STARTING, GAP_CUT, GAP_TABLE_FULL };
+
+static const struct {
+    const char *cause;
+    const char *why;      /* what follows the name of the host in a sentence */
+    bool spares_reported; /* a counter is complete if the member has reported it */
+} gaps[] = {
+    [GAP_NONE] = {.spares_reported = true},
+    [GAP_SILENT] = {"silent", "is not in contact, so what it has sent can be missing", false},
+    [GAP_STARTING] = {"starting",
+                      "has not yet reported all that it has sent: ask again in some seconds", true},
+    [GAP_CUT] = {"table-full",
+                 "has so many senders that it may report only the most used: ask there for others",
+                 true},
+    [GAP_TABLE_FULL] = {"table-full",
+                        "has reported senders for which this host has no room: ask there for them",
+                        true},
+};
+
+static enum gap gap_of_member(const struct daemon *daemon, const struct member_status *status) {
+    const struct member *member = status->member;
+
+    if (member->self || status->witness) {
+        return GAP_NONE;
+    }
+    if (status_is_silent(status)) {
+        return GAP_SILENT;
+    }
+    if (!usage_member_state(daemon->totals, member->place).is_known) {
+        return GAP_STARTING;
+    }
+    if (health_member_may_omit_rates(daemon, member)) {
+        return GAP_CUT;
+    }
+    return usage_table_row_count(daemon->totals) == USAGE_COUNTERS_MAX ? GAP_TABLE_FULL : GAP_NONE;
+}
+
+static json_t *gaps_json(const struct daemon *daemon) {
+    json_t *list = json_array();
+
+    status_each_member(&daemon->status, each) {
+        const enum gap gap = gap_of_member(daemon, each);
+        if (gap == GAP_NONE) {
+            continue;
+        }
+
+        char text[PROBLEM_PART_MAX];
+        (void)snprintf(text, sizeof text, "%s %s", each->member->name, gaps[gap].why);
+        /* clang-format off */
+        (void)json_array_append_new(list, json_pack("{s:o, s:s, s:o}",
+            "host", text_to_json_string(each->member->name),
+            "cause", gaps[gap].cause,
+            "text", text_to_json_string(text)));
+        /* clang-format on */
+    }
+    return list;
+}
+
+/* ---- one counter ---- */
+
+/* Return the time by which more of a quota is free, in seconds since 1970; 0: unknown.
+ * @param of_others  when the oldest event of another member stops counting, by daemon->now. That
+ *                   says nothing if more than the limit is used. UINT64_MAX: unknown */
+static json_int_t find_more_at(struct daemon *daemon, const json_t *quota, uint64_t of_others) {
+    const int64_t limit = field_number(quota, "limit");
+    if (limit <= 0 || !field_is_true(quota, "stored")) {
+        return 0;
+    }
+
+    const int64_t excess = field_number(quota, "sent") + field_number(quota, "assumed") - limit;
+    uint64_t left_ms = UINT64_MAX;
+    uint32_t index;
+    if (control_counter_lookup(daemon->control, field_text(quota, "counter"), &index) ==
+        SLOTSHARE_OK) {
+        left_ms = control_rate_expiry_ms(daemon->control, index, (uint32_t)MAX(excess, 0) + 1);
+    }
+    if (excess <= 0 && of_others != UINT64_MAX) {
+        /* The usage table rounds its times down to a second. */
+        const uint64_t others_ms = daemon_ms_until(daemon, of_others + MS_PER_S);
+        left_ms = MIN(left_ms, others_ms);
+    }
+    return left_ms != UINT64_MAX ? daemon_quota_expiry_time(left_ms) : 0;
+}
+
+static void add_counter(struct daemon *daemon, const char *counter, json_t *counters) {
+    json_t *quota = quota_breakdown(daemon, counter);
+    if (quota == NULL) {
+        return; /* the limits no longer have it */
+    }
+
+    json_t *hosts = json_array();
+    bool is_complete = true;
+    uint64_t first_expiry = UINT64_MAX;
+    status_each_member(&daemon->status, each) {
+        struct member_usage usage = {0};
+        if (each->member->self) {
+            continue;
+        }
+
+        const enum gap gap = gap_of_member(daemon, each);
+        const bool is_reported =
+            member_usage(daemon->totals, counter, each->member->place, daemon->now, &usage);
+        if (gap != GAP_NONE && !(is_reported && gaps[gap].spares_reported)) {
+            is_complete = false;
+        }
+        if (usage.in_use > 0) {
+            (void)json_array_append_new(hosts, text_to_json_string(each->member->name));
+        }
+        if (usage.in_use > 0 && usage.drains) {
+            first_expiry = MIN(first_expiry, usage.drain_end);
+        }
+    }
+
+    const json_int_t more_at = find_more_at(daemon, quota, first_expiry);
+    /* clang-format off */
+    set_field(counters, counter, json_pack("{s:o, s:o, s:b, s:I}",
+                                           "quota", quota,
+                                           "hosts", hosts,
+                                           "is_complete", is_complete,
+                                           "more_at", more_at));
+    /* clang-format on */
+}
+
+/* ---- the search ---- */
+
+struct search {
+    struct ruleset rules;
+    struct sender_ranking ranking;
+};
+
+/* Return whether this is the one counter of a [limit] that lists senders. */
+static bool counts_listed_senders(const struct ruleset *rules, const char *counter) {
+    struct ruleset_match match;
+
+    return ruleset_resolve_counter(rules, counter, &match) == SLOTSHARE_OK && match.by_sender &&
+           match.parts == 0;
+}
+
+/* The client knows which senders a [limit] lists, so here its name stands for them. */
+/* NOLINTNEXTLINE(readability-non-const-parameter): the type of a usage_visitor */
+static void rank_counter(const char *counter, int32_t used, uint64_t *unused, void *arg) {
+    struct search *search = arg;
+    struct sender_ranking *ranking = &search->ranking;
+
+    (void)unused;
+    if (!sender_ranking_has_room(ranking, used)) {
+        return;
+    }
+
+    if (counter_is_of_sender(counter)) {
+        sender_ranking_offer(ranking, counter, used);
+    } else if (sender_query_is_of_all(&ranking->query) &&
+               counts_listed_senders(&search->rules, counter)) {
+        char limit[SLOTSHARE_SENDER_MAX + 1];
+        (void)snprintf(limit, sizeof limit, "%.*s", (int)strcspn(counter, ","), counter);
+        sender_ranking_add(ranking, limit, counter, used);
+    }
+}
+
+void admin_answer_senders(struct daemon *daemon, const json_t *request, json_t *reply) {
+    if (!daemon->serving) {
+        admin_add_error_to_reply(reply, "the bridge still waits for the other members");
+        return;
+    }
+
+    struct search search = {.rules = control_rules(daemon->control),
+                            .ranking.query = sender_query_read(request)};
+    if (daemon->conf->clustered) { /* a single host has no usage table */
+        usage_visit_cluster_sums(daemon->totals, (struct usage_table_range){0, USAGE_COUNTERS_MAX},
+                                 rank_counter, &search);
+    }
+
+    json_t *counters = json_object();
+    status_refresh(daemon);
+    for (size_t i = 0; i < search.ranking.count; i++) {
+        add_counter(daemon, search.ranking.row[i].counter, counters);
+    }
+
+    const json_t *requested = json_object_get(request, "counters");
+    for (size_t i = 0; i < json_array_size(requested) && i < REQUESTED_MAX; i++) {
+        const char *counter = json_string_value(json_array_get(requested, i));
+        if (counter != NULL) {
+            add_counter(daemon, counter, counters);
+        }
+    }
+
+    set_field(reply, "counters", counters);
+    set_field(reply, "gaps", gaps_json(daemon));
+}

@@ -1,0 +1,487 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * Make the JSON of sender_view.h.
+ *
+ * A typed name can mean several senders, such as a login and a local user. Each is a *candidate*.
+ * The view has those with the strongest evidence of being in use. If there is no evidence at all,
+ * it has the likeliest one, with the limits that it would get.
+ */
+#include "shm/monitor/sender_view.h"
+
+#include <string.h>
+#include <strings.h>
+
+#include "base/macros.h"
+#include "conf/base/local_user.h"
+#include "conf/base/name.h"
+#include "conf/base/parser.h"
+#include "conf/check/senders.h"
+#include "shm/monitor/pauses.h"
+#include "shm/monitor/senders/limit.h"
+#include "shm/monitor/senders/queue.h"
+#include "shm/monitor/senders/sentence.h"
+#include "shm/monitor/senders/title.h"
+#include "shm/monitor/suggested_command.h"
+#include "shm/util/json_fields.h"
+
+enum { CANDIDATES_MAX = 3 };
+
+enum evidence { EVIDENCE_NONE, EVIDENCE_LISTED, EVIDENCE_MAIL };
+
+struct candidate {
+    char sender[SLOTSHARE_SENDER_MAX + 1];  /* as the library names its mail: see local_user.h */
+    char counted[SLOTSHARE_SENDER_MAX + 1]; /* as most limits count it */
+    char number[SLOTSHARE_SENDER_MAX + 1];  /* as a limit that lists a user's number counts it */
+    char domain[SLOTSHARE_SENDER_MAX + 1];  /* as count_per = sender_domain counts it */
+    const char *envelope;                   /* by which a pause can hold it, too; "": none */
+    enum evidence evidence;
+    json_t *out;
+};
+
+struct candidates {
+    struct candidate each[CANDIDATES_MAX]; /* the likeliest first */
+    size_t count;
+};
+
+/* ---- what the list and the view share ---- */
+
+static int compare_strings(const void *one, const void *other) {
+    return strcmp(*(const char *const *)one, *(const char *const *)other);
+}
+
+/* Return the hosts on which any of these limits has counted mail, each once, in order. */
+static json_t *hosts_of_limits(const json_t *limits) {
+    const char *name[CONF_MEMBERS_MAX];
+    size_t count = 0;
+    size_t i;
+    size_t k;
+    const json_t *limit;
+    const json_t *host;
+
+    json_array_foreach(limits, i, limit) {
+        json_array_foreach(json_object_get(limit, "hosts"), k, host) {
+            const char *text = json_string_value(host);
+            if (text != NULL && count < ARRAY_SIZE(name) &&
+                bsearch(&text, name, count, sizeof *name, compare_strings) == NULL) {
+                name[count++] = text;
+                qsort(name, count, sizeof *name, compare_strings);
+            }
+        }
+    }
+
+    json_t *hosts = json_array();
+    for (i = 0; i < count; i++) {
+        (void)json_array_append_new(hosts, json_string(name[i]));
+    }
+    return hosts;
+}
+
+/* @param limits  takes ownership */
+static json_t *sender_json(const char *sender, json_t *limits) {
+    static const char *const kinds[] = {[SENDER_LOGIN] = "login",
+                                        [SENDER_ADDRESS] = "address",
+                                        [SENDER_USER] = "user",
+                                        [SENDER_DOMAIN] = "domain"};
+    json_t *hosts = hosts_of_limits(limits);
+
+    /* clang-format off */
+    return json_pack("{s:o, s:s, s:o, s:o, s:o}",
+                     "sender", text_to_json_string(sender),
+                     "kind", kinds[sender_kind_of(sender)],
+                     "title", text_to_json_string(sender_title(sender).text),
+                     "hosts", hosts,
+                     "limits", limits);
+    /* clang-format on */
+}
+
+/* @param senders  takes ownership */
+static json_t *answer_json(const struct sender_survey *survey, json_t *senders) {
+    return json_pack("{s:o, s:b, s:O}", "senders", senders, "more",
+                     survey->ranking.count > SENDERS_LISTED, "gaps", survey->gaps);
+}
+
+/* ---- the list ---- */
+
+/* A stored name has '_' for each unusual byte. A long one is cut and gets a hash, so only the whole
+ * name finds that by its end. */
+static json_t *query_of_search(const char *find) {
+    char part[SLOTSHARE_SENDER_MAX + 1] = "";
+    struct typed_sender typed;
+
+    for (size_t i = 0; find[i] != '\0' && i < SLOTSHARE_SENDER_MAX; i++) {
+        char stored[SLOTSHARE_SENDER_MAX + 1];
+        sender_normalize((char[]){find[i], '\0'}, stored);
+        part[i] = (char)(find[i] == '*' ? '*' : *stored);
+    }
+
+    if (*find == '\0' || !typed_sender_parse(find, &typed)) {
+        return json_pack("{s:s}", "find", part);
+    }
+    return json_pack("{s:s, s:[s, s]}", "find", part, "senders", typed.login, typed.other);
+}
+
+static json_t *list_ranked_senders(const struct sender_survey *survey) {
+    json_t *senders = json_array();
+
+    for (size_t i = 0; i < survey->ranking.count && i < SENDERS_LISTED; i++) {
+        const struct ranked_counter *row = &survey->ranking.row[i];
+        json_t *limit = sender_limit_json(survey, row->counter);
+        if (limit != NULL) {
+            (void)json_array_append_new(senders, sender_json(row->sender, json_pack("[o]", limit)));
+        }
+    }
+    return senders;
+}
+
+json_t *sender_list_json(const struct sender_source *source, const char *find, char *error,
+                         size_t size) {
+    struct sender_survey survey;
+    json_t *answer = NULL;
+
+    (void)snprintf(error, size, "out of memory");
+    if (sender_survey_begin(&survey, source, query_of_search(find), error, size)) {
+        sender_survey_ask_bridge(&survey, /* further = */ NULL);
+        answer = answer_json(&survey, list_ranked_senders(&survey));
+    }
+    sender_survey_end(&survey);
+    return answer;
+}
+
+/* ---- the candidates of a typed name ---- */
+
+static void add_candidate(struct candidates *all, const char *sender, const char *envelope) {
+    if (*sender == '\0') {
+        return;
+    }
+
+    struct candidate *new = &all->each[all->count++];
+    const char *at_sign = strrchr(sender, '@');
+    *new = (struct candidate){.envelope = envelope};
+    (void)snprintf(new->sender, sizeof new->sender, "%s", sender);
+    memcpy(new->counted, sender_forms(sender).counted, sizeof new->counted);
+    (void)local_user_number(sender, new->number);
+    if (at_sign != NULL && at_sign != sender) {
+        (void)snprintf(new->domain, sizeof new->domain, "*%s", at_sign);
+    }
+}
+
+static void list_candidates(const char *text, const struct typed_sender *typed,
+                            struct candidates *out) {
+    char other[SLOTSHARE_SENDER_MAX + 1];
+    typed_sender_name_other(typed, other);
+
+    if (sender_is_local_user(other)) {
+        add_candidate(out, other, "");
+        add_candidate(out, typed->login, "");
+    } else {
+        add_candidate(out, typed->login, typed->envelope);
+        add_candidate(out, other, typed->envelope);
+    }
+
+    /* On another host, a bare name can be of a local user, and a number of one without a name. */
+    char user[sizeof USER_PREFIX + SLOTSHARE_SENDER_MAX];
+    const bool is_only_login = strncasecmp(text, TYPED_LOGIN, strlen(TYPED_LOGIN)) == 0;
+    (void)snprintf(user, sizeof user, USER_PREFIX "%s", typed->login);
+    if (*other == '\0' && !is_only_login && strlen(user) <= SLOTSHARE_SENDER_MAX) {
+        add_candidate(out, user, "");
+    } else if (*typed->number == '\0' && strcmp(other, typed->other) != 0) {
+        add_candidate(out, typed->other, "");
+    }
+}
+
+static json_t *query_of_candidates(const struct candidates *all) {
+    json_t *names = json_array();
+
+    for (const struct candidate *each = all->each; each < all->each + all->count; each++) {
+        (void)json_array_append_new(names, text_to_json_string(each->counted));
+        (void)json_array_append_new(
+            names, text_to_json_string(*each->number != '\0' ? each->number : each->domain));
+    }
+    return json_pack("{s:o}", "senders", names);
+}
+
+/* ---- the limits of a candidate ---- */
+
+static bool limit_applies(const struct conf *conf, const struct conf_limit *limit,
+                          const struct candidate *candidate) {
+    const bool counts_each_sender = (limit->parts & CONF_PART_SENDERS) == CONF_PART_SENDER;
+
+    if (!limit_is_of_senders(limit) || (*candidate->sender == '*' && counts_each_sender)) {
+        return false;
+    }
+    return section_matches_name(conf, limit, PART_SENDER, candidate->sender);
+}
+
+static bool has_counter_for_each_receiver(const struct conf_limit *limit) {
+    return (limit->parts & ~CONF_PART_SENDERS) != 0;
+}
+
+/* Return the sender in the names of a limit's counters for this candidate; "": they have none. */
+static const char *counted_name(const struct conf *conf, const struct conf_limit *limit,
+                                const struct candidate *candidate) {
+    if (!conf_counts_per_sender(limit)) {
+        return "";
+    }
+    if ((limit->parts & CONF_PART_SENDER_DOMAIN) != 0 && *candidate->domain != '\0') {
+        return candidate->domain;
+    }
+
+    const bool lists_only_number =
+        (limit->listed & CONF_PART_SENDER) != 0 && *candidate->number != '\0' &&
+        !section_lists_name(conf, limit, CONF_PART_SENDER, candidate->counted);
+    return lists_only_number ? candidate->number : candidate->counted;
+}
+
+/* List the counters that can be named without a search, because they do not count by receiver. */
+static json_t *name_counters_of_candidates(const struct conf *conf, const struct candidates *all) {
+    json_t *counters = json_array();
+
+    for (const struct candidate *each = all->each; each < all->each + all->count; each++) {
+        for (size_t i = 0; i < conf->limits; i++) {
+            const struct conf_limit *limit = &conf->limit[i];
+            char counter[SLOTSHARE_COUNTER_MAX + 1];
+            if (limit_applies(conf, limit, each) && !has_counter_for_each_receiver(limit)) {
+                limit_name_counter(limit, counted_name(conf, limit, each), counter);
+                (void)json_array_append_new(counters, text_to_json_string(counter));
+            }
+        }
+    }
+    return counters;
+}
+
+static void add_counters_for_receivers(const struct sender_survey *survey,
+                                       const struct conf_limit *limit, const char *sender,
+                                       json_t *limits) {
+    const size_t count_before = json_array_size(limits);
+
+    for (size_t i = 0; i < survey->ranking.count; i++) {
+        const struct ranked_counter *row = &survey->ranking.row[i];
+        if (row->used > 0 && strcmp(row->sender, sender) == 0 &&
+            limit_of_counter(survey->conf, row->counter) == limit) {
+            (void)json_array_append_new(limits, sender_limit_json(survey, row->counter));
+        }
+    }
+    if (json_array_size(limits) == count_before) {
+        (void)json_array_append_new(limits, sender_unused_limit_json(limit));
+    }
+}
+
+static bool lists_by_name(const struct conf *conf, const struct conf_limit *limit,
+                          const struct candidate *candidate) {
+    for (uint32_t i = limit->selector; i < limit->selector + limit->selectors; i++) {
+        const char *name = conf->selector[i].name;
+        if (strcmp(name, candidate->counted) == 0 || strcmp(name, candidate->number) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Return its limits, and note as evidence that one lists it by name, even as an exception. */
+static json_t *list_limits(const struct sender_survey *survey, struct candidate *candidate) {
+    const struct conf *conf = survey->conf;
+    json_t *limits = json_array();
+
+    for (const struct conf_limit *limit = conf->limit; limit < conf->limit + conf->limits;
+         limit++) {
+        if (limit_is_of_senders(limit) && lists_by_name(conf, limit, candidate)) {
+            candidate->evidence = EVIDENCE_LISTED;
+        }
+        if (!limit_applies(conf, limit, candidate)) {
+            continue;
+        }
+
+        const char *sender = counted_name(conf, limit, candidate);
+        if (has_counter_for_each_receiver(limit)) {
+            add_counters_for_receivers(survey, limit, sender, limits);
+        } else {
+            char counter[SLOTSHARE_COUNTER_MAX + 1];
+            limit_name_counter(limit, sender, counter);
+            (void)json_array_append_new(limits, sender_limit_json(survey, counter));
+        }
+    }
+    return limits;
+}
+
+/* ---- its pauses ---- */
+
+static json_t *pause_json(const struct sender_survey *survey, const struct pause_name *name,
+                          const json_t *pause) {
+    json_t *out = json_deep_copy(pause);
+    struct sentence text;
+
+    if (sentence_begin(&text)) {
+        pause_write_circumstances(text.out, pause);
+    }
+    (void)json_object_set_new(out, "text", sentence_end(&text));
+
+    if (sentence_begin(&text)) {
+        pause_write_command(text.out, "resume", name);
+        suggested_command_write_segment(text.out, survey->reader.name, survey->reader.directory);
+    }
+    (void)json_object_set_new(out, "command", sentence_end(&text));
+    return out;
+}
+
+/* Add the pauses that hold the mail of `sender` for any receiver.
+ * @param is_envelope  it is a name from address_name(), which only some pauses look at */
+static void add_pauses(const struct sender_survey *survey, const char *sender, bool is_envelope,
+                       json_t *pauses) {
+    char identity[SLOTSHARE_BINDING_MAX + 1];
+    const struct slotshare_connection connection = {.binding = identity};
+    struct slotshare_explanation why;
+
+    (void)snprintf(identity, sizeof identity, ",%s", sender);
+    if (*sender == '\0' ||
+        slotshare_explain(survey->reader.handle, &connection, &why) != SLOTSHARE_OK) {
+        return;
+    }
+
+    for (uint32_t i = 0; i < why.count; i++) {
+        const struct pause_name name = pause_name_of_counter(why.counter[i].counter);
+        if (name.kind == PAUSE_NONE || (is_envelope && !pause_holds_addresses(&name))) {
+            continue;
+        }
+
+        const json_t *pause = pauses_find(survey->snapshot.pauses, &name);
+        if (pause != NULL && pauses_find(pauses, &name) == NULL) {
+            (void)json_array_append_new(pauses, pause_json(survey, &name, pause));
+        }
+    }
+}
+
+/* ---- the view ---- */
+
+/* Return whether a limit counts the candidate, and nobody else. */
+static bool is_own_limit(const json_t *limit, const struct candidate *candidate) {
+    return *candidate->sender == '*' || !field_is_true(limit, "shared");
+}
+
+/* Return a sentence on what the limits do not say about a candidate, or null. */
+static json_t *remark_json(const struct candidate *candidate, bool has_own_limit) {
+    if (json_array_size(json_object_get(candidate->out, "limits")) == 0) {
+        return json_string("no limit for senders applies to this name, so its mail is not counted");
+    }
+    if (candidate->evidence == EVIDENCE_MAIL) {
+        return json_null();
+    }
+    if (!has_own_limit) {
+        return json_string("no limit counts this name by itself, so its own mail is not known");
+    }
+    return json_string(candidate->evidence == EVIDENCE_LISTED
+                           ? "no mail of this name is known to count now"
+                           : "no mail of this name is known to count now: it has sent none "
+                             "lately, or is misspelt");
+}
+
+static void describe_candidate(const struct sender_survey *survey, struct candidate *candidate) {
+    json_t *limits = list_limits(survey, candidate);
+    json_t *queue = sender_queue_json(&survey->snapshot, candidate->counted, limits);
+    json_t *pauses = json_array();
+    add_pauses(survey, candidate->sender, /* is_envelope = */ false, pauses);
+    add_pauses(survey, candidate->envelope, /* is_envelope = */ true, pauses);
+
+    bool has_own_limit = false;
+    bool has_mail = field_number(queue, "held") > 0 && !field_is_true(queue, "shared");
+    size_t i;
+    const json_t *limit;
+    json_array_foreach(limits, i, limit) {
+        if (is_own_limit(limit, candidate)) {
+            has_own_limit = true;
+            has_mail |= field_number(limit, "used") > 0;
+        }
+    }
+    if (has_mail) {
+        candidate->evidence = EVIDENCE_MAIL;
+    }
+
+    candidate->out = sender_json(candidate->counted, limits);
+    /* clang-format off */
+    (void)json_object_update_new(candidate->out, json_pack("{s:b, s:o, s:o, s:o}",
+        "seen", has_mail,
+        "remark", remark_json(candidate, has_own_limit),
+        "pauses", pauses,
+        "queue", queue));
+    /* clang-format on */
+}
+
+/* Return whether an earlier candidate has the same counters, as a user's name and number can. */
+static bool repeats_limits(const json_t *chosen, const struct candidate *candidate) {
+    const json_t *limits = json_object_get(candidate->out, "limits");
+    return *candidate->number != '\0' &&
+           json_equal(json_object_get(json_array_get(chosen, 0), "limits"), limits);
+}
+
+/* Choose among the candidates, and release the others. */
+static json_t *choose_candidates(struct candidates *all) {
+    json_t *chosen = json_array();
+    enum evidence strongest = EVIDENCE_NONE;
+
+    for (size_t i = 0; i < all->count; i++) {
+        strongest = MAX(strongest, all->each[i].evidence);
+    }
+    for (size_t i = 0; i < all->count; i++) {
+        const struct candidate *each = &all->each[i];
+        const bool is_meant = strongest == EVIDENCE_NONE ? i == 0 : each->evidence == strongest;
+        if (is_meant && !repeats_limits(chosen, each)) {
+            (void)json_array_append(chosen, each->out);
+        }
+        json_decref(each->out);
+    }
+    return chosen;
+}
+
+/* Add the senders of a domain, or those whose names contain one that is not in use. */
+static void add_matches(const struct sender_source *source, const char *text, json_t *answer) {
+    const json_t *first = json_array_get(json_object_get(answer, "senders"), 0);
+    const bool is_domain = field_equals(first, "kind", "domain");
+    json_t *matches = json_array();
+
+    if (is_domain || !field_is_true(first, "seen")) {
+        char ignored[1];
+        const char *find = is_domain ? field_text(first, "sender") + 1 : text;
+        json_t *list = sender_list_json(source, find, ignored, sizeof ignored);
+        size_t i;
+        json_t *match;
+        json_array_foreach(json_object_get(list, "senders"), i, match) {
+            if (!field_equals(match, "sender", field_text(first, "sender"))) {
+                (void)json_array_append(matches, match);
+            }
+        }
+        (void)json_object_set_new(answer, "more", json_boolean(field_is_true(list, "more")));
+        json_decref(list);
+    }
+    (void)json_object_set_new(answer, "matches", matches);
+}
+
+json_t *sender_view_json(const struct sender_source *source, const char *typed_name, char *error,
+                         size_t size) {
+    struct typed_sender typed;
+    struct candidates all = {.count = 0};
+    struct sender_survey survey;
+    json_t *answer = NULL;
+
+    if (!typed_sender_parse(typed_name, &typed)) {
+        (void)snprintf(error, size, "this is not the name of a sender, nor *@DOMAIN");
+        return NULL;
+    }
+    list_candidates(typed_name, &typed, &all);
+
+    (void)snprintf(error, size, "out of memory");
+    if (sender_survey_begin(&survey, source, query_of_candidates(&all), error, size)) {
+        json_t *counters = name_counters_of_candidates(survey.conf, &all);
+        sender_survey_ask_bridge(&survey, counters);
+        json_decref(counters);
+
+        for (size_t i = 0; i < all.count; i++) {
+            describe_candidate(&survey, &all.each[i]);
+        }
+        answer = answer_json(&survey, choose_candidates(&all));
+    }
+    sender_survey_end(&survey);
+
+    if (answer != NULL) {
+        add_matches(source, typed_name, answer);
+    }
+    return answer;
+}
