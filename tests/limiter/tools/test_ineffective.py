@@ -69,8 +69,8 @@ class Ineffective(Case):
     def test_the_advised_pause_stops_the_relay(self):
         self.postconf(f"[{RELAY}]")
         self.make_segment(PARTNER)
-        command = self.warnings("override", "set", "0", "--domain", "a.example", "--for", "1h").splitlines()[-1]
-        self.assertEqual(self.warnings(*command.split()[1:]), "")
+        command = self.warnings("override", "set", "0", "--domain", "a.example", "--for", "1h").splitlines()[-2]  # the last line is about a reboot
+        self.assertNotIn("warning", self.warnings(*command.split()[1:]))
         self.assertEqual(self.call(SLOTSHARE, "run", "--domain", RELAY, "--host", RELAY, "--wait", "0", "true")[0], FULL)
 
     def test_check_names_only_rate_delays_that_are_not_0(self):

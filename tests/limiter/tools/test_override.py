@@ -20,7 +20,8 @@ class Override(Case):
 
     def done(self, *words):
         status, out, errors = self.override(*words)
-        self.assertEqual((status, errors), (0, ""))
+        note = "note: a reboot ends this override, unless slotshare-bridge runs before\n"
+        self.assertEqual((status, errors), (0, note if "set" in words else ""))
         return out
 
     def take(self, *names):
