@@ -343,6 +343,11 @@ static struct next_hop parse_entry(enum setting setting, const char *key, const 
 /* @return false: it cannot be listed, or it sends directly to domains that it does not name */
 static bool visit_table(enum setting setting, const char *table, next_hop_visitor *visit,
                         void *data) {
+    /* postmap sleeps for a second before it fails, so do not try other types. */
+    if (!matches("@(hash|btree|lmdb|cdb|dbm|sdbm|texthash|inline):*", table)) {
+        return false;
+    }
+
     bool is_complete;
     char *output = server_query((const char *const[]){"postmap", "-s", table, NULL},
                                 /* input = */ "", &is_complete);

@@ -81,6 +81,12 @@ class Postfix(RoutesCase):
         self.table({"far.example": "smtp:"}, "regexp:/map")
         self.all_say(is_held=False)
 
+    def test_patterns_are_not_listed(self):
+        """postmap would fail, and only after a second."""
+        self.table({}, "regexp:/map")
+        self.assertEqual(self.defeated(PARTNER), "")
+        self.assertEqual(Path(self.path("runs")).read_text().count("postmap"), 1)
+
     def test_the_relay_of_other_mail_can_be_paused(self):
         self.table({"near.example": "smtp:[other.example]"})
         self.type("pause --to other.example")
