@@ -100,11 +100,8 @@ static int32_t add_own_usage(struct breakdown *breakdown) {
 
 /* A silent member needs no report, because its part is set aside. */
 static bool is_yet_to_report(const struct daemon *daemon, const struct member_status *status) {
-    const struct usage_member_state state =
-        usage_member_state(daemon->totals, status->member->place);
-
     return !status->witness && !status_is_silent(status) &&
-           (state.incomplete || state.connections < 0);
+           !usage_member_state(daemon->totals, status->member->place).is_known;
 }
 
 /* Add what each member counts, and subtract from `rest` what it counts or may still send. A member

@@ -97,6 +97,22 @@ static void write_receiver(FILE *out, const char *counter) {
     }
 }
 
+/* What a silent member may have sent is set aside, so then the rest is certain. */
+static bool is_left_known(const struct limit_facts *facts) {
+    size_t i;
+    const json_t *gap;
+
+    if (facts->is_complete) {
+        return true;
+    }
+    json_array_foreach(facts->survey->gaps, i, gap) {
+        if (!field_equals(gap, "cause", "silent")) {
+            return false;
+        }
+    }
+    return facts->set_aside > 0;
+}
+
 static json_t *usage_text(const struct limit_facts *facts) {
     const struct slotshare_limit *here = &facts->why.counter[0];
     struct sentence text;
@@ -110,12 +126,11 @@ static json_t *usage_text(const struct limit_facts *facts) {
     fprintf(text.out, " in %s used%s, ", text_duration_seconds(here->seconds).text,
             facts->is_of_one_host ? " on this host" : "");
 
-    /* What a silent member may have sent is set aside, so the rest is certain. */
-    const bool is_left_known = facts->is_complete || facts->set_aside > 0;
     if (facts->left == 0) {
         fputs("none left", text.out);
     } else {
-        fprintf(text.out, "%s%" PRId64 " left", is_left_known ? "" : "at most ", facts->left);
+        fprintf(text.out, "%s%" PRId64 " left", is_left_known(facts) ? "" : "at most ",
+                facts->left);
     }
 
     if (facts->more_at != 0) {

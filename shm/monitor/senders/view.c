@@ -358,7 +358,8 @@ static bool is_own_limit(const json_t *limit, const struct candidate *candidate)
 }
 
 /* Return a sentence on what the limits do not say about a candidate, or null. */
-static json_t *remark_json(const struct candidate *candidate, bool has_own_limit) {
+static json_t *remark_json(const struct sender_survey *survey, const struct candidate *candidate,
+                           bool has_own_limit) {
     if (json_array_size(json_object_get(candidate->out, "limits")) == 0) {
         return json_string("no limit for senders applies to this name, so its mail is not counted");
     }
@@ -368,10 +369,10 @@ static json_t *remark_json(const struct candidate *candidate, bool has_own_limit
     if (!has_own_limit) {
         return json_string("no limit counts this name by itself, so its own mail is not known");
     }
-    return json_string(candidate->evidence == EVIDENCE_LISTED
-                           ? "no mail of this name is known to count now"
-                           : "no mail of this name is known to count now: it has sent none "
-                             "lately, or is misspelt");
+    if (candidate->evidence == EVIDENCE_LISTED || json_array_size(survey->gaps) > 0) {
+        return json_string("no mail of this name is known to count now");
+    }
+    return json_string("no mail of this name counts now: it has sent none lately, or is misspelt");
 }
 
 static void describe_candidate(const struct sender_survey *survey, struct candidate *candidate) {
@@ -399,7 +400,7 @@ static void describe_candidate(const struct sender_survey *survey, struct candid
     /* clang-format off */
     (void)json_object_update_new(candidate->out, json_pack("{s:b, s:o, s:o, s:o}",
         "seen", has_mail,
-        "remark", remark_json(candidate, has_own_limit),
+        "remark", remark_json(survey, candidate, has_own_limit),
         "pauses", pauses,
         "queue", queue));
     /* clang-format on */

@@ -170,15 +170,20 @@ class OneHost(Case):
 class ThreeHosts(Case):
     def test_each_host_knows_the_mail_of_all(self):
         with hosts(3, PLANS) as (first, second, third):
+            before = time.time()
             send(second, "uid:0", 50)
+            after = time.time()
             send(third, "uid:0", 38)
             send(third, "vip", 30)
             send(third, LONG, 3)
+            send(third, "uid:4242/bakery", 2)  # a user that only this host has
             for node in first, second, third:
                 wait_for("the list", lambda node=node: [row[1:] for row in listed(answer(node)["senders"])] == [
-                    (88, "mta2", "mta3"), (30, "mta3"), (3, "mta3")] and not answer(node)["gaps"])
-                self.assertRegex(text(node, "root"), r"^sender   local user root on mta2, mta3\nlimit    each: 88 of 200 .* 112 left")
+                    (88, "mta2", "mta3"), (30, "mta3"), (3, "mta3"), (2, "mta3")] and not answer(node)["gaps"])
+                self.assertRegex(text(node, "root"), r"^sender   local user root on mta2, mta3\nlimit    each: 88 of 200 .* 112 left;")
+                self.check_frees_after_an_hour(node, "root", before, after)
                 self.assertEqual(figures(node, LONG), [(3, 197)])
+                self.assertEqual([figures(node, name) for name in ("bakery", "uid:bakery")], [[(2, 198)]] * 2)
                 self.assertEqual([row[1] for row in listed(answer(node, "very-long")["matches"])], [3])
                 self.assertEqual(listed(answer(node, "vi")["matches"]), [("vip", 30, "mta3")])
 
@@ -205,6 +210,7 @@ class ThreeHosts(Case):
             # From its first answer on, a bridge has all usage, or says that it has not.
             first.stop()
             self.assertRegex(text(first, "bob"), r"at least 8 of 200 .* at most 192 left(.*\n)+unknown  only this host's mail")
+            self.assertNotIn("misspelt", text(first, "eve"))
             first.launch()
 
             def is_complete():

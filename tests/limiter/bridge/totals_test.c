@@ -379,9 +379,12 @@ static void losses(void **state) {
     usage_destroy(talk.to);
     talk.to = usage_table_create();
     assert_non_null(talk.to);
+    assert_false(usage_member_state(talk.to, 0).is_known);
     (void)talk_turn(&talk, false);
     assert_true(usage_member_state(talk.to, 0).incomplete);
+    assert_false(usage_member_state(talk.to, 0).is_known);
     assert_true(talk_until(&talk, talk.to) <= USAGE_SWEEP_MIN_MS / TURN_MS + 1);
+    assert_true(usage_member_state(talk.to, 0).is_known);
     /* The sender is replaced by one without the old data. */
     usage_destroy(talk.from);
     talk.from = usage_table_create();
