@@ -197,7 +197,8 @@ class ThreeHosts(Case):
             send(second, "uid:0", 1)
             with report(second, "uid:root", 500), report(first, "", 0):
                 wait_for("the queue", lambda: sender(first, "root")["queue"]["held"] == 500)
-                self.assertIn("queue    500 messages wait, the oldest for 7m; the queue is not fully counted on mta3\n", text(first, "root"))
+                self.assertIn("queue    500 messages wait, the oldest for 7m; the queue is not fully counted on mta3\n",
+                              text(first, "root"))
                 self.assertEqual(sender(first, "bob")["queue"]["held"], 0)
                 wait_for("the alarm", lambda: "local user root on mta2 floods the queue" in third.ask("status")[1])
 
