@@ -58,7 +58,9 @@ class Postfix(RoutesCase):
 
     def test_a_relay_hides_a_domain_until_it_is_paused_itself(self):
         self.all_say(is_held=False)
+        self.assertNotIn("PAUSED", self.type("explain --sender bob"))
         self.follow(self.type("status"), "pause --to")
+        self.assertIn("some mail is PAUSED", self.type("explain --sender bob"))
         self.all_say(is_held=True)
         self.assertIn("NOT paused on this host: --to far.example", self.type(f"resume --to {RELAY}"))
 

@@ -7,6 +7,7 @@
 #include "conf/base/sender.h"
 #include "shm/monitor/pauses.h"
 #include "tools/slotshare/explain/advice.h"
+#include "tools/slotshare/pause/relays.h"
 
 static bool holds_mail_in_question(const struct findings *facts, const struct pause_name *name) {
     for (uint32_t i = 0; i < facts->why.count; i++) {
@@ -53,10 +54,14 @@ void explain_write_other_pauses(FILE *line, const struct findings *facts) {
     size_t i;
     const json_t *pause;
 
+    if (!has_receiver) {
+        relays_set_gaps_of_pauses(facts->client, facts->snapshot.pauses);
+    }
     json_array_foreach(facts->snapshot.pauses, i, pause) {
         const struct pause_name name = pause_name_of_counter(field_text(pause, "counter"));
         const bool is_ruled_out = name.kind == PAUSE_FROM ? has_sender : has_receiver;
-        if (is_ruled_out || holds_mail_in_question(facts, &name)) {
+        if (is_ruled_out || stops_find_gap(pause, GAP_RELAY) != NULL ||
+            holds_mail_in_question(facts, &name)) {
             continue;
         }
 
