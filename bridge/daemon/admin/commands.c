@@ -21,6 +21,7 @@
 #include "bridge/daemon/admin/senders_view.h"
 #include "bridge/daemon/audit/write.h"
 #include "bridge/daemon/base/members.h"
+#include "bridge/daemon/config/follow.h"
 #include "bridge/daemon/config/propose.h"
 #include "bridge/daemon/config/push.h"
 #include "bridge/daemon/config/reload.h"
@@ -249,6 +250,12 @@ static void answer_sign(struct daemon *daemon, const json_t *request, json_t *re
                                       &(struct attribution){.kind = field_text(request, "kind"),
                                                             .of = field_text(request, "of"),
                                                             .note = note_of_request(request)});
+
+    /* A refusal of the file must not outlast the command that has loaded it. */
+    if (field_equals(request, "kind", "file")) {
+        daemon->follow.next = daemon->now;
+        daemon_reload_if_file_changed(daemon);
+    }
 }
 
 static const struct {

@@ -305,6 +305,15 @@ class SingleHost(Case):
         self.succeeds(node, appears(node, "file-refused", "load it")["command"])
         self.assertEqual((node.cluster.worker(0).take(9), problems(node, "file-refused")), (3, []))
 
+    def test_a_refusal_ends_with_the_reload(self):
+        node = self.alone().start()
+        for number in 1, 3:
+            node.reload(Path(node.config).read_text() + "[host]\n")
+            command = appears(node, "file-refused", "the last good one applies")["command"]
+            edit(node, "= 1\n[host]", f"= {number}")
+            self.succeeds(node, command)
+            self.assertEqual(problems(node, "file-refused"), [])
+
     def test_a_file_with_a_cluster(self):
         node = self.alone()
         node.write_config(node.cluster.config_of(node))
