@@ -31,7 +31,7 @@ function runsOf(series, top) {
  * @param {MailPast} past
  * @returns {boolean} whether its chart would show any mail
  */
-function hasChart(past) { // eslint-disable-line no-unused-vars -- both pages call it
+function hasChart(past) { // eslint-disable-line no-unused-vars -- mail.js calls it
   const all = [past.queued, past.sent_per_minute, past.deferred_per_minute, past.rejected_per_minute];
   return past.queued.length > 1 && all.some(series => series.some(n => n > 0));
 }
@@ -41,7 +41,7 @@ function hasChart(past) { // eslint-disable-line no-unused-vars -- both pages ca
  * @param {number} interval in ms
  * @returns {Element}
  */
-function mailChart(past, interval) { // eslint-disable-line no-unused-vars -- both pages call it
+function mailChart(past, interval) { // eslint-disable-line no-unused-vars -- mail.js calls it
   const {name, queued} = past;
   const rates = ["sent", "deferred", "rejected"].map(kind => ({kind, series: past[`${kind}_per_minute`]}))
     .filter(({kind, series}) => kind === "sent" || series.some(n => n > 0));

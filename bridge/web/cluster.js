@@ -1,62 +1,58 @@
 // SPDX-License-Identifier: MIT
-/* The page of the whole cluster. What is wrong comes from the bridge's list: the page has no rules for that. */
+/* The overview, and the sections that other views share with it. The bridge gives the verdict: the page has no rules for that. */
 
-const ofKind = (status, kind) => status.trouble.filter(entry => entry.kind === kind);
+const titleOfHold = ({kind, what, about}) => kind === "stop" ? `STOPPED: mail ${nameOf(about).mail}` : what;
 
-/* Return the verdict, and its level. */
-function verdictOf(status) {
-  const alarms = status.trouble.filter(entry => entry.level !== "note");
-  const worst = alarms.find(entry => entry.level === "critical") ?? alarms[0] ?? ofKind(status, "blocked")[0];
-  const pauses = ofKind(status, "pause");
-  if (pauses.length > 0) {
-    const more = pauses.length > 1 ? ` (and ${pauses.length - 1} more)` : "";
-    return [`${pauses[0].what}${more}${worst ? `. ${LEVELS[worst.level]}: ${worst.what}` : ""}`, worst?.level === "critical" ? "critical" : "warning"];
-  }
-  if (!worst) return [`OK. ${mailSentence(status.mail, ofKind(status, "mail-waits"))}`, "ok"];
-  return [`${LEVELS[worst.level]}: ${worst.what}${alarms.length > 1 ? ` (and ${alarms.length - 1} more)` : ""}`, worst.level];
+function holdCard(hold) {
+  const {rest, byRoute} = nameOf(hold.about);
+  return make("li", {class: "card", "data-level": "warning", "data-key": hold.about},
+    make("p", {}, make("b", {}, make("a", {href: addressOf({counter: hold.about})}, titleOfHold(hold))),
+      hold.kind === "stop" && rest && ` (${rest})`, hold.is_endless && " without an end,", ` ${hold.cost}`), adviceOf(hold),
+    byRoute && note("Mail that a host sends through a relay can still leave; “slotshare status” on that host says so."));
 }
 
-function showNodes({cluster, segment}) {
-  byId("clustered").hidden = !segment.clustered;
+function headlineOf(status) {
+  const {verdict: {worst}, holds, trouble} = status;
+  const more = n => n > 1 ? ` (and ${n - 1} more)` : "";
+  const alarm = worst && `${LEVELS[worst.level]}: ${worst.what}${more(trouble.filter(entry => entry.level !== "note").length)}`;
+  if (holds.length > 0) return `${titleOfHold(holds[0])}${more(holds.length)}${alarm ? `. ${alarm}` : ""}`;
+  return alarm ?? `OK. ${mailSentence(status)}`;
+}
+
+function nodeTable({cluster, segment}) {
   const roles = {coordinator: ", divides the limits", witness: ", only votes"};
-  show("nodes", table("Hosts", ["host", "state", "#connections", "#slots wanted", "no contact with"], cluster.map(node => [
+  return table("Hosts", ["host", "state", "#connections", "#slots wanted", "no contact with"], cluster.map(node => [
     node.name, [node.name, node.name === segment.node && make("span", {class: "quiet"}, " serves this page")],
     node.state === "down" ? make("b", {class: "critical"}, "down", node.since > 0 && ` since ${when(node.since)}`)
       : make("span", {class: node.state === "works" ? "" : "warning"}, node.state === "no session" ? "lacks contact" : node.state, roles[node.role]),
-    number(node.connections), number(node.wants), node.unheard.join(", ")])));
+    number(node.connections), number(node.wants), node.unheard.join(", ")]));
 }
 
-function showChanges({changes, left_out: unsent, error}) {
-  byId("changes").parentNode.hidden = changes.length === 0 && !error;
-  show("changes", error ? note(error) : shortened("changes", changes, shown =>
+function changeTable({left_out: unsent, error}, changes) {
+  return error ? note(error) : changes.length > 0 && shortened("changes", changes, shown =>
     table("Changes", ["when", "who", "what", "state"], shown.map(change => [keyOfChange(change), when(change.at),
-      authorOf(change), [deedOf(change), line("quiet", reasonOf(change))], stateOf(change)])), {unsent}));
+      authorOf(change), [deedOf(change), line("quiet", reasonOf(change))], stateOf(change)])), {unsent});
 }
 
-function showToday({counters, since, error}) {
-  const full = counters.filter(counter => counter.full_s > 0).sort((a, b) => b.full_s - a.full_s);
+function todayTable({counters, since, error}, isWanted) {
+  const full = counters.filter(counter => counter.full_s > 0 && isWanted(counter.name)).sort((a, b) => b.full_s - a.full_s);
   const least = counters.length >= 1000 ? "At least " : ""; /* the bridge keeps no more */
-  byId("today").parentNode.hidden = full.length === 0 && !error;
-  show("today", note(error ?? `${least}${counted(full.length, "limit")} ${full.length === 1 ? "was" : "were"} full since ` +
-    `${when(since)}${since > startOfDay(0) ? ", when the history of this host begins" : ""}.`),
-  full.length > 0 && shortened("full limits", full, shown => table("Full today",
+  return error ? note(error) : full.length > 0 && [note(`${least}${counted(full.length, "limit")} ${full.length === 1 ? "was" : "were"} ` +
+    `full since ${when(since)}${since > startOfDay(0) ? ", when the history of this host begins" : ""}.`),
+  shortened("full limits", full, shown => table("Full today",
     ["receiver", "#full for", "#from this host", "#longest wait of a process"], shown.map(c => [c.name, counterLink(c.name),
       duration(c.full_s), counted(c.sent, /[,-](message|recipient)s$/.exec(c.name)?.[1] ?? "connection"),
-      c.longest_wait_ms > 0 ? duration(c.longest_wait_ms / 1000) : "–"]))));
+      c.longest_wait_ms > 0 ? duration(c.longest_wait_ms / 1000) : "–"])))];
 }
 
-function showCounters(status) {
-  const find = byId("find").value.trim();
+function counterTable(status) {
   const remark = c => c.observed ? `only observed: would have refused ${number(c.would_refuse)}` : c.lowered ? "lowered by a reply"
     : c.cause === "override" ? "override" : c.limit < 0 ? "no limit" : "";
-  show("counters", find && note(make("a", {href: addressOf(find)}, `Show the limits of ${find}`)),
-    status.counters.length === 0 ? note(find ? "This host has no such counter." : "This host has no slots in use.")
-      : shortened("limits", status.counters, shown => table("Limits",
-        ["receiver", "remark", "#in use", "#on this host", "#its share", "#processes waiting here"],
-        shown.map(c => [c.name, counterLink(c.name), remark(c), usage({...c, in_use: c.cluster_in_use, partial: isPartial(status)}),
-          number(c.in_use), number(c.share), number(c.waiting)])), {unsent: status.left_out}),
-    note(status.left_out > 0 && "Type a part of a name to find the others. ",
-      status.idle > 0 && `${counted(status.idle, "idle counter")} can be found by name.`));
+  return status.counters.length === 0 ? note("This host has no slots in use.")
+    : shortened("limits", status.counters, shown => table("Limits",
+      ["receiver", "remark", "#in use", "#on this host", "#its share", "#processes waiting here"],
+      shown.map(c => [c.name, counterLink(c.name), remark(c), usage({...c, in_use: c.cluster_in_use, partial: isPartial(status)}),
+        number(c.in_use), number(c.share), number(c.waiting)])), {unsent: status.left_out});
 }
 
 function showEvents({events}) {
@@ -66,22 +62,51 @@ function showEvents({events}) {
       [e.event, line({error: "critical", warning: "warning"}[e.level] ?? "quiet", e.level)], e.text]))));
 }
 
-/* Show the page. Return its verdict. */
-function showCluster(facts) {
-  const {status} = facts;
-  const todo = status.trouble.filter(entry => entry.level !== "note");
-  const notes = status.trouble.filter(entry => entry.level === "note" && !isAboutLimit(entry));
-  byId("alarms").hidden = todo.length === 0;
-  show("tasks", tasks(todo));
+/* Show what is particular to a view. Return its first sentence. */
+function showSubject(facts) {
+  const {kind, name, status, senders: answer} = facts;
+  const isMeant = sender => kind === "sender" || sender.seen || sender.pauses.some(({pause}) => pause !== "--all-mail");
+  const senders = kind === "overview" ? [] : answer.senders.filter(isMeant);
+  /* A sender's name can look like a domain. It is taken for both only if a limit of that domain holds mail. */
+  const isDomain = kind === "find" && status.domain && (senders.length === 0 || !["unknown", "may wait"].includes(status.verdict.mail));
+  const hasLimits = kind === "counter" || isDomain;
+  show("sender", kind !== "overview" && senderView({...answer, senders}));
+  show("limits", hasLimits && limitCards(status));
+  showMail(facts, hasLimits ? ["applies", "matches", "may apply"] : kind === "sender" ? [] : ["matches"]);
+
+  if (kind === "overview") return headlineOf(status);
+  if (hasLimits) return verdictOf(status, name);
+  const receivers = counted(status.rows.filter(row => row.role === "matches").length, "receiver");
+  return senders.map(senderHeadline).join("; ") || `“${name}”: ${counted(answer.matches?.length ?? 0, "sender")} and ${receivers} found`;
+}
+
+/* Show a view. Return its first sentence, and the level of that. */
+function showView(facts) {
+  const {kind, status, changes, today, senders} = facts, {segment, cluster, zone, trouble, limits} = status;
+  const isAll = kind === "overview", text = showSubject(facts), holds = kind === "sender" ? [] : status.holds;
+  const todo = trouble.filter(entry => entry.level !== "note");
+  const notes = trouble.filter(entry => isAll && entry.level === "note" && entry.kind !== "pause" && !isAboutLimit(entry));
+  const isWanted = (counter, section) => isAll || limits.some(limit => limit.counter === counter || section?.startsWith(limit.section));
+
+  document.querySelector("main").hidden = false;
+  byId("back").hidden = isAll;
+  byId("log").hidden = !isAll;
+  show("product", make("b", {}, "slotshare"), ` on ${segment.node || location.hostname}`);
+  show("facts", `${segment.clustered ? "All hosts" : "This host"}, ${when(clock.now)} ${zone.name}`, isAll &&
+    `, ${counted(segment.clustered ? sum(cluster.map(node => node.connections)) : segment.slots_used, "connection")} open`);
+  show("holds", holds.length > 0 && shortened("pauses", holds, shown => make("ul", {class: "tasks", role: "list"}, shown.map(holdCard))));
+  showSection("tasks", todo.length > 0 && tasks(todo));
   show("notes", notes.length > 0 && shortened("notes", notes, tasks));
-  showMail(facts);
-  showNodes(status);
-  showChanges(facts.changes);
-  showToday(facts.today);
-  showCounters(status);
+  showSection("senders", isAll && (senders.senders.length > 0 || senders.error) && senderList(senders));
+  showSection("nodes", isAll && segment.clustered && nodeTable(status));
+  showSection("changes", changeTable(changes, changes.changes.filter(change => isWanted(change.counter, change.of))));
+  showSection("today", todayTable(today, isWanted));
+  showSection("counters", isAll && counterTable(status));
   showEvents(status);
-  const sections = {"to-do": `To do (${todo.length})`, "all-mail": "Mail", "all-nodes": "Hosts", "last-changes": "Changes",
-    "full-today": "Full today", "all-limits": "Limits"};
-  show("sections", Object.keys(sections).filter(id => !byId(id).parentNode.hidden).map(id => make("a", {href: `#${id}`}, sections[id])));
-  return verdictOf(status);
+
+  const sections = {"to-do": `To do (${todo.length})`, "all-mail": "Mail", "top-senders": "Senders", "all-nodes": "Hosts",
+    "last-changes": "Changes", "full-today": "Full today", "all-limits": "Limits"};
+  show("sections", Object.keys(sections).filter(id => isAll && !byId(id).parentNode.hidden)
+    .map(id => make("a", {href: `#${id}`}, sections[id])));
+  return [text, kind === "sender" ? "" : status.verdict.level];
 }

@@ -58,11 +58,9 @@ json_t *history_json(struct history *history, unsigned hours, const char *counte
  * Convert the last minutes of the first counters of a snapshot to JSON: {"interval_ms": N,
  * "counters": {NAME: {"in_use": [...], "cluster_in_use": [...], "refused": [...]}}}. Samples start
  * with the oldest; null: none. "refused" counts since the previous one.
- * @param counter  one more to convert; "": none
  * @return a new object, without counters if `history` is NULL; NULL: out of memory
  */
-json_t *history_recent_json(struct history *history, const struct snapshot *snapshot,
-                            const char *counter);
+json_t *history_recent_json(struct history *history, const struct snapshot *snapshot);
 
 /* For tests, with a clock of their own. They free() the history. */
 

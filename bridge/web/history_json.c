@@ -162,8 +162,7 @@ static void add_recent_samples_json(const struct history *history, const char *c
     }
 }
 
-json_t *history_recent_json(struct history *history, const struct snapshot *snapshot,
-                            const char *counter) {
+json_t *history_recent_json(struct history *history, const struct snapshot *snapshot) {
     json_t *counters = json_object();
 
     if (history != NULL) {
@@ -171,7 +170,6 @@ json_t *history_recent_json(struct history *history, const struct snapshot *snap
         for (size_t i = 0; i < snapshot->counters && i < RECENT_COUNTERS; i++) {
             add_recent_samples_json(history, snapshot->counter[i].stat.name, counters);
         }
-        add_recent_samples_json(history, counter, counters);
         (void)pthread_mutex_unlock(&history->lock);
     }
     return json_pack("{s:i, s:o}", "interval_ms", (int)HISTORY_SAMPLE_MS, "counters", counters);

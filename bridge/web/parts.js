@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: MIT
-/* What both pages are made of. Names come from mail, files and other hosts, so all text becomes text nodes, and is never
+/* What all views are made of. Names come from mail, files and other hosts, so all text becomes text nodes, and is never
    parsed as HTML. */
 
 /* ---- elements ---- */
@@ -60,6 +60,12 @@ function imitate(node, model) {
 }
 
 const show = (id, ...children) => adopt(byId(id), make("div", {}, children));
+
+/* Show a section's content, or hide the section if there is none. */
+function showSection(id, ...children) {
+  show(id, children);
+  byId(id).parentNode.hidden = !byId(id).hasChildNodes();
+}
 
 /* Make a table. A title that begins with "#" is of numbers. A row is a key and its cells, of which the first names it.
    The roles keep it a table for screen readers when a phone shows it as blocks. */
@@ -129,7 +135,7 @@ function nameOf(counter) {
   const [, of, paused] = /^limit:pause:(from|to|mx|all):?([^,]*)/.exec(counter) ?? [];
   if (of === "all") return {title: "all mail", rest: "paused", mail: "to anybody"};
   if (of === "from") return {title: `sender ${paused}`, rest: "paused", mail: `of sender ${paused}`};
-  if (of) return {title: paused, rest: "paused", mail: `to ${paused}`};
+  if (of) return {title: paused, rest: "paused", mail: `to ${paused}`, byRoute: true};
   const parts = counter.split(",").map((part, i) => i > 0 && !part.includes(":") ? ["", suffixText(part)] : part.split(/:(.*)/s));
   const main = parts.find(([kind]) => kind === "sender") ?? parts.findLast(([kind]) => kind === "host" || kind === "domain") ?? parts[0];
   const words = ([kind, name]) => name === undefined ? kind : kind === "" ? name : `${kind} “${name}”`;
@@ -140,26 +146,25 @@ function nameOf(counter) {
   return {title: kind === "limit" ? name : words(main), rest: rest.join(", "), mail: `under ${words(main)}`};
 }
 
-const addressOf = counter => `#${new URLSearchParams({counter})}`;
+const addressOf = question => `#${new URLSearchParams(question)}`;
 
 function counterLink(counter) {
   const {title, rest} = nameOf(counter);
-  return [make("a", {href: addressOf(counter)}, title), " ", make("span", {class: "quiet"}, rest)];
+  return [make("a", {href: addressOf({counter})}, title), " ", make("span", {class: "quiet"}, rest)];
 }
 
 const windowText = seconds => !(seconds > 0) ? ""
   : {1: " a second", 60: " a minute", 3600: " an hour", 86400: " a day"}[seconds] ?? ` in ${number(seconds)} s`;
 
-/* Show the use of a limit. `kept` slots are those of nodes that are down. `partial`: the slots of some node are unknown.
-   `unit`: what it counts, if the table does not say that. */
-function usage({in_use: used, limit, seconds, kept = 0, partial = false}, unit = "") {
-  if (!(limit >= 0)) return number(used);
-  const part = n => make("i", {style: `width: ${Math.min(100, 100 * n / Math.max(limit, 1))}%`});
-  return [`${partial && used < limit ? "at least " : ""}${number(used)} of ${number(limit)}${unit && ` ${unit}`}${windowText(seconds)}`,
-    make("span", {class: "bar", "aria-hidden": true}, part(used), part(kept))];
-}
+const bar = (used, limit) =>
+  make("span", {class: "bar", "aria-hidden": true}, make("i", {style: `width: ${Math.min(100, 100 * used / Math.max(limit, 1))}%`}));
 
-const isShared = need => !need.per_node;
+/* Show the use of a limit. `partial`: the slots of some node are unknown. `unit`: what it counts, if the table does not say. */
+function usage({in_use: used, limit, seconds, partial = false}, unit = "") {
+  if (!(limit >= 0)) return number(used);
+  return [`${partial && used < limit ? "at least " : ""}${number(used)} of ${number(limit)}${unit && ` ${unit}`}${windowText(seconds)}`,
+    bar(used, limit)];
+}
 
 /* Return whether a node runs that this one does not hear. The sums of this node lack its slots. */
 function isPartial({cluster, segment}) {
@@ -167,13 +172,10 @@ function isPartial({cluster, segment}) {
   return cluster.some(node => node.state !== "down" && node.role !== "witness" && unheard.includes(node.name));
 }
 
-/* Complete the figures of a limit. The nodes' own are also there if this node has no such counter. */
-function figuresOf(need, {status, holders}) {
-  const {nodes, error} = holders.get(need.counter) ?? {error: true};
-  const used = error || !status.segment.clustered || !isShared(need) ? need.in_use : sum(nodes.map(node => node.in_use));
-  const down = isShared(need) ? status.cluster.filter(node => node.state === "down" && node.role !== "witness").length : 0;
-  return {...need, in_use: used, partial: isShared(need) && isPartial(status),
-    kept: Math.max(0, Math.min(need.limit - used, down * (need.seconds > 0 ? need.limit : need.reserve)))};
+/* Show the use of an element of `limits`. */
+function usageOf(limit, status) {
+  const unit = limit.seconds > 0 && limit.unit === "connections" ? "new connections" : limit.unit;
+  return usage({...limit, partial: !limit.per_node && isPartial(status)}, limit.per_node ? `${unit} of this host` : unit);
 }
 
 /* ---- the list of what is wrong, and changes ---- */
@@ -206,11 +208,9 @@ const stateOf = change => [
   make("span", {class: {waiting: "warning", "without effect": "warning", "in force": ""}[change.state] ?? "quiet"}, change.state),
   change.note && line("quiet", change.note)];
 
-const isTemporary = change => change.state === "in force" && change.until > 0;
-
 /* Say who has given a counter another limit than the file. The list of what is wrong has the limit, its end and a reply. */
 function causeOf(counter, changes) {
-  const change = changes.find(c => c.counter === counter && isTemporary(c));
+  const change = changes.find(c => c.counter === counter && c.state === "in force" && c.until > 0);
   return change && sentence(`${change.from >= 0 ? `Was ${change.from} until` : "Set at"} ${when(change.at)}; changed by ` +
     `${authorOf(change)}${change.reason ? `: ${change.reason}` : ""}`);
 }

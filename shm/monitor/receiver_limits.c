@@ -1,170 +1,218 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Describe limits as JSON for the status page: those that apply to a receiver, and those that a
- * problem is about. The library's explanations (slotshare_explain()) supply the facts, so a counter
- * need not exist in the segment.
- *
- * A counter's name consists of the names that it counts by, as in "limit:google,address:192.0.2.1".
- * name_split_counter() takes it apart, which yields a connection whose other limits can be
- * explained.
+ * Describe limits as JSON for the status page. The library's explanations supply the facts, so a
+ * counter need not exist in the segment. The library judges for this host, which may be idle or
+ * drained. The page speaks for the cluster, so a limit's number and its whole usage come first.
  */
 #include "shm/monitor/receiver_limits.h"
 
+#include <stdlib.h>
 #include <string.h>
 
+#include "base/macros.h"
 #include "conf/base/name.h"
 #include "conf/base/sender.h"
-#include "conf/ruleset/describe.h"
-#include "shm/monitor/bridge_reply.h"
-#include "shm/util/text.h"
+#include "conf/overrides/pause.h"
+#include "include/private/pauses.h"
+#include "shm/monitor/limit_command.h"
+#include "shm/util/json_fields.h"
 
-/* Return NULL for a missing or empty name, which makes json_pack() omit its "o*" key. */
-static json_t *name_json(const char *name) {
-    return name != NULL ? text_json_if_nonempty(name) : NULL;
-}
-
-static json_t *names_json(const char *limit, struct slotshare_connection names) {
-    const struct identity from = identity_split(names.binding);
-
-    /* clang-format off */
-    return json_pack("{s:o*, s:o*, s:o*, s:o*, s:o*, s:o*}",
-                     "limit", name_json(limit),
-                     "binding", name_json(from.binding),
-                     "sender", name_json(from.sender),
-                     "address", name_json(from.address),
-                     "domain", name_json(names.domain),
-                     "host", name_json(names.host));
-    /* clang-format on */
-}
-
-/* Return a new object with further facts about a limit: the names of its section, its unit, and
- * why and until when it differs from the file. */
-static json_t *limit_detail_json(slotshare *handle, const struct slotshare_limit *limit) {
-    const struct name_option *option = &name_option[name_find_limit_option(limit->option)];
-    struct slotshare_detail detail = {0};
-    char title[CONF_SECTION_TEXT + 64];
-    char cause[DESCRIBE_CAUSE_TEXT];
-
-    (void)slotshare_explain_detail(handle, limit->counter, NULL, &detail, sizeof detail);
-    (void)snprintf(title, sizeof title, "%s%s", limit->section, option->text);
-    describe_why_limit_differs(&detail, NULL, cause);
-    const struct slotshare_connection names = {.binding = detail.section.binding,
-                                               .domain = detail.section.domain,
-                                               .host = detail.section.host};
-
-    /* clang-format off */
-    return json_pack("{s:o, s:o, s:s, s:b, s:s, s:o, s:I, s:o, s:o, s:i}",
-                     "section_names", names_json(detail.section.limit, names),
-                     "of", text_to_json_string(title),
-                     "unit", option->unit,
-                     "per_node", (detail.flags & SLOTSHARE_DETAIL_PER_NODE) != 0,
-                     "cause", describe_cause_name(detail.cause),
-                     "cause_text", text_to_json_string(cause),
-                     "until", (json_int_t)detail.until,
-                     "reply", text_to_json_string(detail.reply),
-                     "file", text_to_json_string(detail.file),
-                     "line", (int)detail.line);
-    /* clang-format on */
-}
-
-static void add_limit_json(json_t *list, slotshare *handle, const struct slotshare_limit *limit) {
-    struct name_parts parts;
-    (void)name_split_counter(limit->counter, &parts);
-
-    /* clang-format off */
-    json_t *entry = json_pack("{s:o, s:o, s:o, s:s, s:o, s:i, s:i, s:i, s:i, s:b}",
-                              "counter", text_to_json_string(limit->counter),
-                              "names", names_json(parts.limit, parts.connection),
-                              "section", text_to_json_string(limit->section),
-                              "option", limit->option,
-                              "source", text_to_json_string(limit->source),
-                              "limit", limit->limit,
-                              "reserve", limit->reserve,
-                              "seconds", (int)limit->seconds,
-                              "in_use", limit->cluster_in_use,
-                              "observed", limit->observed);
-    /* clang-format on */
-    (void)json_object_update_new(entry, limit_detail_json(handle, limit));
-    (void)json_array_append_new(list, entry);
-}
-
-/* Choose the first limit whose counter names a domain or a host, or else the one that decides. */
-static const struct slotshare_limit *
-choose_most_relevant_limit(const struct slotshare_explanation *of_connection) {
-    struct name_parts parts;
-
-    for (uint32_t i = 0; i < of_connection->count; i++) {
-        if (of_connection->counter[i].limit < 0 ||
-            !name_split_counter(of_connection->counter[i].counter, &parts)) {
-            continue;
-        }
-        if (parts.connection.domain != NULL || parts.connection.host != NULL) {
-            return &of_connection->counter[i];
-        }
+static enum limit_state state_of(const struct slotshare_limit *limit,
+                                 const struct slotshare_detail *detail,
+                                 enum slotshare_refusal refusal) {
+    if (limit->observed) {
+        return LIMIT_HAS_ROOM;
     }
-    return &of_connection->counter[of_connection->decisive];
+    if (refusal == SLOTSHARE_REFUSAL_PACE) {
+        return LIMIT_HELD_HERE;
+    }
+    if (limit->limit == 0) {
+        return detail->cause == SLOTSHARE_CAUSE_HOURS ? LIMIT_CLOSED : LIMIT_STOPPED;
+    }
+    if (limit->cluster_in_use >= limit->limit) {
+        return LIMIT_FULL;
+    }
+
+    /* A host gets a larger share, or has its usage stored, within a moment. */
+    const bool passes = refusal == SLOTSHARE_REFUSAL_NONE || refusal == SLOTSHARE_REFUSAL_SHARE ||
+                        refusal == SLOTSHARE_REFUSAL_NOT_STORED;
+    return passes ? LIMIT_HAS_ROOM : LIMIT_HELD_HERE;
 }
 
-json_t *receiver_limits_json(slotshare *handle, const char *name) {
-    struct slotshare_explanation of_counter;
-    struct slotshare_explanation of_connection;
-    struct name_parts parts;
+/* Rank by the state, and then by the part that is used. Connections stay open while their messages
+ * wait for a rate, so a full rate comes before full connections. */
+static int64_t tightness_of(const struct slotshare_limit *limit, enum limit_state state) {
+    enum { PERCENT = 100 };
+    const int64_t used = (int64_t)PERCENT * limit->cluster_in_use / MAX(1, limit->limit);
+
+    return (2 * (int64_t)state * PERCENT) + MIN(PERCENT, used) + (limit->seconds != 0 && used > 0);
+}
+
+void row_limits_insert(json_t *list, json_t *limit) {
+    size_t place = 0;
+
+    while (place < json_array_size(list) &&
+           field_number(json_array_get(list, place), "tightness") >=
+               field_number(limit, "tightness")) {
+        place++;
+    }
+    (void)json_array_insert(list, place, limit);
+    (void)json_array_remove(list, ROW_LIMITS_MAX);
+}
+
+static void add_limit(json_t *list, const struct segment_reader *segment, const char *counter,
+                      const json_t *usage) {
+    struct slotshare_explanation why;
+    struct slotshare_limit *limit = &why.counter[0];
+    struct slotshare_detail detail;
+    const struct limit_subject subject = {counter, &detail, segment->name, segment->directory};
+
+    if (slotshare_explain_counter(segment->handle, counter, &why) != SLOTSHARE_OK ||
+        limit->limit == SLOTSHARE_UNLIMITED ||
+        slotshare_explain_detail(segment->handle, counter, NULL, &detail, sizeof detail) != 0) {
+        return;
+    }
+
+    /* The segment has the cluster's sum only for counters that this host has used. */
+    const bool is_per_node = (detail.flags & SLOTSHARE_DETAIL_PER_NODE) != 0;
+    if (limit->cluster_in_use == 0 && !is_per_node) {
+        limit->cluster_in_use = (int)MIN(INT32_MAX, field_number(usage, counter));
+    }
+    const enum slotshare_refusal refusal = slotshare_explain_refusal(segment->handle, &why, 0, 1);
+    const enum limit_state state = state_of(limit, &detail, refusal);
+
+    /* clang-format off */
+    json_t *entry = json_pack(
+        "{s:o, s:o, s:s, s:i, s:i, s:i, s:i, s:b, s:b, s:i, s:I, s:s, s:I, s:o, s:o, s:i, s:o}",
+        "counter", text_to_json_string(counter),
+        "section", text_to_json_string(limit->section),
+        "unit", name_option[name_find_limit_option(limit->option)].unit,
+        "limit", limit->limit,
+        "seconds", (int)limit->seconds,
+        "in_use", limit->cluster_in_use,
+        "waiting", limit->waiting,
+        "observed", limit->observed,
+        "per_node", is_per_node,
+        "state", (int)state,
+        "tightness", (json_int_t)tightness_of(limit, state),
+        "cause", describe_cause_name(detail.cause),
+        "until", (json_int_t)detail.until,
+        "reply", text_to_json_string(detail.reply),
+        "file", text_to_json_string(detail.file),
+        "line", (int)detail.line,
+        "commands", limit_commands_json(&subject, SLOTSHARE_REFUSAL_NONE, LIMIT_COMMAND_NUMBER, "1h"));
+    /* clang-format on */
+    row_limits_insert(list, entry);
+    json_decref(entry);
+}
+
+static void add_limit_of_each_option(json_t *list, const struct segment_reader *segment,
+                                     const char *name, const json_t *usage) {
+    char counter[2 * SLOTSHARE_COUNTER_MAX];
+
+    for (enum conf_option option = CONF_OPEN; option < CONF_OPTIONS; option++) {
+        (void)snprintf(counter, sizeof counter, "%s%s", name, name_option[option].suffix);
+        add_limit(list, segment, counter, usage);
+    }
+}
+
+json_t *row_limits_json(const struct segment_reader *segment, const char *row, json_t *known,
+                        const json_t *usage) {
     json_t *list = json_array();
-
-    /* A name that is not that of a counter is taken as both a domain and a host. */
-    if (!name_split_counter(name, &parts)) {
-        parts.connection = (struct slotshare_connection){.domain = name, .host = name};
-    }
-
-    /* Find all limits of that connection. An unknown counter of a named limit has none. */
-    const bool is_counter = slotshare_explain_counter(handle, name, &of_counter) == SLOTSHARE_OK;
-    if (slotshare_explain(handle, &parts.connection, &of_connection) != SLOTSHARE_OK ||
-        (!is_counter && parts.limit != NULL)) {
-        of_connection.count = 0;
-    }
-    if (!is_counter && of_connection.count == 0) {
+    if (counter_is_of_pause(row)) {
         return list;
     }
 
-    const struct slotshare_limit *first =
-        is_counter ? &of_counter.counter[0] : choose_most_relevant_limit(&of_connection);
-    add_limit_json(list, handle, first);
+    add_limit_of_each_option(list, segment, row, usage);
+    for (void *each = json_object_iter(known); each; each = json_object_iter_next(known, each)) {
+        add_limit_of_each_option(list, segment, json_object_iter_key(each), usage);
+    }
 
-    for (uint32_t i = 0; i < of_connection.count; i++) {
-        const char *counter = of_connection.counter[i].counter;
-        /* Only a connection without a domain counts as "global". */
-        if (of_connection.counter[i].limit >= 0 && strcmp(counter, first->counter) != 0 &&
-            strcmp(counter, "global") != 0) {
-            add_limit_json(list, handle, &of_connection.counter[i]);
-        }
+    /* If no address has used a [limit] that counts each address, any address shows it. */
+    if (json_array_size(list) == 0) {
+        char name[SLOTSHARE_COUNTER_MAX + 1];
+        const int first = (int)strcspn(row, ",");
+
+        (void)snprintf(name, sizeof name, "%.*s," ADDRESS_PREFIX SOURCE_ADDRESS_PRIVATE "%s", first,
+                       row, row + first);
+        add_limit_of_each_option(list, segment, name, usage);
     }
     return list;
 }
 
-json_t *problem_limits_json(slotshare *handle, const json_t *problems) {
-    struct slotshare_explanation found;
+json_t *receiver_counters_json(slotshare *handle, const char *name) {
+    char domain[SLOTSHARE_DOMAIN_MAX + 1];
+    struct slotshare_explanation why;
+    struct name_parts parts;
+    json_t *counters = json_array();
+
+    const bool is_counter = name_split_counter(name, &parts);
+    if (!is_counter) {
+        if (name_normalize_domain(name, domain, SLOTSHARE_DOMAIN_MAX) <= 0 || *domain == '-' ||
+            !name_is_valid_host(domain) || strpbrk(domain, ".:") == NULL) {
+            return json_pack("{s:o}", "counters", counters);
+        }
+        parts.connection = (struct slotshare_connection){.domain = domain, .host = domain};
+    }
+
+    /* Without a domain, the explanation has counters that no real mail uses. */
+    const struct slotshare_connection *to = &parts.connection;
+    const uint32_t count = slotshare_explain(handle, to, &why) == SLOTSHARE_OK ? why.count : 0;
+    for (uint32_t i = 0; i < count; i++) {
+        const char *counter = why.counter[i].counter;
+        const bool is_of_host = to->host != NULL && why.counter[i].scope == SLOTSHARE_SCOPE_LIMIT;
+        if (to->domain != NULL || is_of_host || counter_is_of_pause(counter)) {
+            (void)json_array_append_new(counters, text_to_json_string(counter));
+        }
+    }
+
+    const bool has_domain = to->domain != NULL && !name_is_pattern(to->domain);
+    return json_pack("{s:o, s:s*}", "counters", counters, "domain", has_domain ? to->domain : NULL);
+}
+
+json_t *rows_that_list_hosts_json(slotshare *handle) {
+    struct conf *conf = slotshare_private_read_config(handle);
+    char row[SLOTSHARE_COUNTER_MAX + 1];
+    json_t *rows = json_object();
+
+    for (size_t i = 0; conf != NULL && i < conf->limits; i++) {
+        if ((conf->limit[i].listed & CONF_PART_HOST) != 0) {
+            name_of_section_counter(SLOTSHARE_SCOPE_LIMIT, conf->limit[i].binding, "", CONF_OPEN,
+                                    row);
+            (void)json_object_set_new_nocheck(rows, row, json_true());
+        }
+    }
+    conf_free(conf);
+    return rows;
+}
+
+json_t *stopping_overrides_json(slotshare *handle) {
+    enum { TEXT_BYTES = 4 * 1024 * 1024 }; /* always enough: see slotshare_changes() */
+    char *text = malloc(TEXT_BYTES);
+    struct conf_changes changes = {0};
     json_t *list = json_array();
-    size_t i;
-    json_t *entry;
 
-    json_array_foreach(problems, i, entry) {
-        if (slotshare_explain_counter(handle, field_text(entry, "about"), &found) == SLOTSHARE_OK) {
-            add_limit_json(list, handle, &found.counter[0]);
+    const bool is_read = text != NULL && slotshare_changes(handle, text, TEXT_BYTES) == 0 &&
+                         conf_changes_parse(text, strlen(text), &changes) == 0;
+    for (uint32_t i = 0; is_read && i < changes.overrides; i++) {
+        struct conf_override *entry = &changes.override[i];
+        if (entry->limit != 0 || conf_override_is_pause(entry)) {
+            continue;
         }
+        if (entry->counter[0] == '\0') {
+            name_of_section_counter(entry->scope, entry->binding, entry->name, entry->option,
+                                    entry->counter);
+        }
+
+        /* clang-format off */
+        (void)json_array_append_new(list, json_pack("{s:o, s:I, s:o, s:o}",
+            "counter", text_to_json_string(entry->counter),
+            "until", (json_int_t)entry->until,
+            "user", text_to_json_string(entry->note.user),
+            "reason", text_to_json_string(entry->note.reason)));
+        /* clang-format on */
     }
+    conf_changes_free(&changes);
+    free(text);
     return list;
-}
-
-const char *counter_of_mail_row(const struct snapshot *snapshot, const char *name) {
-    static const char address_part[] = "," ADDRESS_PREFIX;
-    const size_t length = strlen(name);
-
-    for (size_t i = 0; i < snapshot->counters; i++) {
-        const char *counter = snapshot->counter[i].stat.name;
-        if (strncmp(counter, name, length) == 0 &&
-            strncmp(counter + length, address_part, strlen(address_part)) == 0) {
-            return counter;
-        }
-    }
-    return name;
 }

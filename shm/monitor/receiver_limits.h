@@ -1,33 +1,38 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * Look up the limits of a receiver for the status page, even if this node has no counter for it
- * yet. Thread-safe. The functions *_json() return a new array, or NULL without memory. It has an
- * object for each limit, with these keys:
- *
- * - counter, section, option, source, limit, reserve, seconds, observed, in_use (of all nodes);
- * - names: those of limit, binding, sender, address, domain and host that the counter has;
- * - section_names: likewise, those of its section;
- * - of (the section and option as a title), unit, per_node, file, line;
- * - cause, cause_text, until, reply: why the limit differs from that in the file.
+ * Look up limits for the status page, even if this host has no counter for them. A *row* is named
+ * as in the table of mail, so it stands for the counters of all options and source addresses.
+ * Thread-safe. Without memory, a result is NULL or lacks parts.
  */
 #include <jansson.h>
 
-#include <slotshare/slotshare.h>
-
 #include "shm/monitor/snapshot.h"
 
+enum { ROW_LIMITS_MAX = 8 }; /**< a list keeps the tightest ones */
+
+/** What a limit does to new mail in the cluster: the `state` of its object, the tightest last. */
+enum limit_state { LIMIT_HAS_ROOM, LIMIT_HELD_HERE, LIMIT_FULL, LIMIT_CLOSED, LIMIT_STOPPED };
+
 /**
- * List a counter, and the other limits of a connection with its names; none if the name is invalid.
- * @param name  of a counter. Another name is taken for a host and for a domain. The list then
- *              begins with the first limit whose counter names a domain or a host, or else with
- *              the one that decides
+ * List the limits of a row, the tightest first, with the commands that change them.
+ * @param known  its keys are the row's names with a source address, as far as they are known
+ * @param usage  {COUNTER: N}: the sums that the members have reported
  */
-json_t *receiver_limits_json(slotshare *handle, const char *name);
+json_t *row_limits_json(const struct segment_reader *segment, const char *row, json_t *known,
+                        const json_t *usage);
 
-/** List the counters that a list from problems_json() is about. */
-json_t *problem_limits_json(slotshare *handle, const json_t *problems);
+/** Add an element of such a list to another list, in its place. */
+void row_limits_insert(json_t *list, json_t *limit);
 
-/** Find a counter for a row of the table of mail, whose name lacks the source address.
- * @return the snapshot's first counter that is `name` with an address; if there is none, `name` */
-const char *counter_of_mail_row(const struct snapshot *snapshot, const char *name);
+/**
+ * Find what else applies to the mail of a row or counter, or to that for a domain or host.
+ * @return {"counters": [NAME...], "domain": NAME}; without "domain" if `name` has none
+ */
+json_t *receiver_counters_json(slotshare *handle, const char *name);
+
+/** Return an object whose keys are the rows of each [limit] that lists hosts. */
+json_t *rows_that_list_hosts_json(slotshare *handle);
+
+/** List the overrides of 0 as pauses_read() lists pauses, but without "pause". */
+json_t *stopping_overrides_json(slotshare *handle);

@@ -257,6 +257,26 @@ json_t *daemon_nodes_json(void *daemon, const char *counter) {
     return reply;
 }
 
+struct usage_visit {
+    void (*visit)(const char *counter, int in_use, void *arg);
+    void *arg;
+};
+
+static void pass_usage_on(const char *name, const struct member_usage *usage, void *arg) {
+    const struct usage_visit *to = arg;
+    to->visit(name, usage->in_use, to->arg);
+}
+
+void daemon_visit_usage(void *daemon, void (*visit)(const char *counter, int in_use, void *arg),
+                        void *arg) {
+    struct daemon *self = daemon;
+
+    daemon_each_member(self, member) {
+        usage_visit_counters_of_member(self->totals, member->place, self->now, pass_usage_on,
+                                       &(struct usage_visit){visit, arg});
+    }
+}
+
 /* ---- from: the counters of one node ---- */
 
 struct listing {

@@ -23,3 +23,7 @@ void admin_answer_node_counters(struct daemon *daemon, const json_t *request, js
 /** Return a new object with the answer to "nodes", for the status page (web_options.nodes).
  * @param counter  "": the sum of all */
 json_t *daemon_nodes_json(void *daemon, const char *counter);
+
+/** Visit what each member reports to have in use of each counter (web_options.visit_usage). */
+void daemon_visit_usage(void *daemon, void (*visit)(const char *counter, int in_use, void *arg),
+                        void *arg);

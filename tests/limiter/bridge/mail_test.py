@@ -84,8 +84,8 @@ class OnASingleHost(unittest.TestCase):
         cluster, node = self.start('source_address = 192.0.2.1\n'
                                    '[limit "google"]\nhosts = mx.google.com\ncount_per = address\nconnections = 5\n')
         wait_for("a connection", lambda: node.ask("run", "--host", "mx.google.com", "true")[0] == 0)
-        needs = json.loads(cluster.get("/status.json?counter=limit:google")[2])["needs"]
-        self.assertEqual([need["counter"] for need in needs], ["limit:google,address:192.0.2.1"])
+        limits = json.loads(cluster.get("/page.json?counter=limit:google")[2])["limits"]
+        self.assertEqual([limit["counter"] for limit in limits], ["limit:google,address:192.0.2.1"])
 
 
 if __name__ == "__main__":

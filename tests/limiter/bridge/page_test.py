@@ -1,10 +1,11 @@
 #!/usr/bin/env -S sh -c 'exec "${0%/*}/../../kit/python" "$0" "$@"'
 # SPDX-License-Identifier: MIT
-"""Both pages in a real browser, served by real bridges."""
+"""The views of the status page in a real browser, served by real bridges."""
 import json
 import os
 import re
 import shutil
+import signal
 import subprocess
 import tempfile
 import time
@@ -15,6 +16,7 @@ from typing import Any
 
 from kit.bridges import PATIENCE, SLOTSHARE, Node, wait_for
 from kit.browser import Browser
+from kit.paths import SOURCE
 from web_test import Served
 from who_test import act, name_of
 from kit.holder_report import reporting
@@ -30,6 +32,17 @@ PALE = """(() => {
   return [...document.body.querySelectorAll('*')].filter(e => e.offsetParent && [...e.childNodes].some(n => n.data?.trim()))
     .filter(e => (r => Math.max(r, 1 / r) < 4.5)(light(getComputedStyle(e).color) / light(behind(e)))).map(e => e.textContent);
 })()"""
+
+# The limits of the quick start, and one with a rate and connections.
+QUICK_START = (SOURCE / "conf/providers.ini.example").read_text() + (
+    '[limit "partner"]\ndomains = partner.example\nmessage_rate = 3/h\n'
+    '[limit "both"]\ndomains = both.example\nconnections = 3\nmessage_rate = 4/h\n'
+    '[limit "each"]\ncount_per = sender\nrecipient_rate = 200/h\n')
+
+
+def send(node: Node, *names: str, count: int = 1) -> None:
+    for _ in range(count):
+        wait_for(f"a message of {names}", lambda: node.ask("run", *names, "--wait", "5", "--", "true")[0] == 0)
 
 
 def limits(first: int = 6) -> str:
@@ -73,10 +86,22 @@ class Case(unittest.TestCase):
         self.page.run(f"location.hash = '{urllib.parse.urlencode({'counter': name})}'")
         self.see("h1", first)
 
-    def run_command(self) -> None:
-        done = subprocess.run(self.text("#command code"), shell=True, capture_output=True, text=True, timeout=PATIENCE,
+    def click(self, selector: str, first: str) -> None:
+        wait_for(selector, lambda: self.page.run(f"(link => (link?.click(), !!link))(document.querySelector({json.dumps(selector)}))"))
+        self.see("h1", first)
+
+    def search(self, text: str, first: str) -> None:
+        self.enter("#find", text)
+        self.page.press("Enter")
+        self.see("h1", first)
+
+    def run_command(self, number: int = 0, after: str = "To (change|raise) it", within: str = "#limits") -> None:
+        """Run the first command that follows these words."""
+        command = wait_for(after, lambda: self.page.run(
+            f"[...document.querySelectorAll('{within} p')].find(p => /^{after}/.test(p.innerText))?.querySelector('code').textContent"))
+        done = subprocess.run(["bash", "-c", command.replace("NUMBER", str(number))], capture_output=True, text=True, timeout=PATIENCE,
                               env={"PATH": os.path.dirname(SLOTSHARE) + os.pathsep + os.defpath}, check=False)
-        self.assertIn(done.returncode, (0, 75), done.stderr)
+        self.assertEqual(done.returncode, 0, (command, done.stdout, done.stderr))
 
     def check_access(self, *headings: str) -> None:
         """The page has enough contrast, fits a phone, and has a structure and names for a screen reader."""
@@ -102,8 +127,9 @@ class InACluster(Case):
             self.open(cluster)
             row = {"name": "limit:big", "queued": 9, "closed": 9, "opens_at": int(time.time()) + 3 * 3600}
             with reporting(os.path.join(node.directory, node.segment), row):
-                self.see("#queues", "closed by the limit 0, override until .* for anna.* 3 h or more$", worker.take)
-                self.assertEqual(self.text("#queues").count("override until"), 1)
+                self.see("#queues", "big until .*: for anna.* 9 .* stopped$", worker.take)
+                self.assertEqual(self.text("#queues").count("until"), 1)
+                self.see("h1[data-level=warning]", "^STOPPED: mail under limit “big”$")
 
     def test_an_operators_pause_is_the_verdict(self) -> None:
         with Served(count=1) as cluster:
@@ -112,9 +138,40 @@ class InACluster(Case):
             self.open(cluster)
             with reporting(os.path.join(node.directory, node.segment), {"name": "limit:pause:to:blue.example", "queued": 9, "closed": 9}):
                 self.see("h1", "^PAUSED: --to blue.example$")
-                self.see("#notes", "slotshare resume --to blue.example")
+                self.see("#holds", "slotshare resume --to blue.example")
                 self.see("#queues", "blue.example.*paused$")
                 self.assertNotIn("pause:", self.text("#queues"))
+
+    def test_mail_of_other_hosts(self) -> None:
+        """The host with the page has none of these counters."""
+        with Served(limits=QUICK_START, session="6") as cluster:
+            _, b, c = cluster.nodes
+            send(b, "--domain", "a.example", "--sender", "alice.smith", "--recipients", "8", count=6)
+            send(c, "--domain", "a.example", "--sender", "alice.smith", "--recipients", "8", count=5)
+            send(c, "--domain", "a.example", "--sender", "Müller & Söhne")
+            send(b, "--domain", "partner.example", count=3)
+            cluster.take_until([cluster.worker(1, "smtp.google.com"), cluster.worker(2, "smtp.google.com")], 5, 5)
+            self.open(cluster)
+            self.see("#senders", "alice.smith 88 of 200 .* mta2, mta3 ")
+
+            self.search("alice.smith", "alice.smith: 88 of 200 ")
+            self.assertNotIn("0 of 20", self.text("main"))
+            self.search("smith", "1 sender and 0 receivers found$")
+            self.click("#sender a", "alice.smith: 88 of 200 ")
+            view = json.loads(cluster.nodes[0].ask("sender", "alice.smith", "--json")[1])["senders"][0]
+            self.see("#sender", re.escape(view["limits"][0]["text"]))
+            self.run_command(300, within="#sender")
+            self.see("#sender", "88 of 300 ")
+            self.search("Müller & Söhne", ": 1 of 200 ")
+
+            self.search("gmail.com", "^Mail to gmail.com may wait")
+            self.see("#limits", "cannot see the MX hosts .* slotshare explain gmail.com ")
+            self.see("#others tbody", "^google (?!.*partner).*5 of 5 connections")  # partner is full, but lists other domains
+            self.search("oogl", "1 receiver found$")
+            self.click("#queues a", "^Mail under limit “google” (waits|would wait: its limit is full)$")
+            self.see("#limits", r"Full: 5 of 5 connections .* mta1 0 .* mta2 [1-4] .* mta3 [1-4] ")
+            self.run_command(9)
+            self.see("#limits", "5 of 9 connections")
 
     def test_a_night(self) -> None:
         """The node with the page sends no mail itself."""
@@ -149,34 +206,24 @@ class InACluster(Case):
                 want()
                 return re.search(r"\nhost:mx.example.com +6 .* \d+[sm]\n", node.ask("history")[1]) is not None
             wait_for("the history", lambda: all(map(was_full, (a, b, c))))
-            self.check_access("To do", "Mail", "Hosts", "Changes since yesterday", "Full today", "Limits")
+            self.check_access("To do", "Mail", "Hosts", "Changes", "Full today", "Limits")
 
             # With the keyboard: to the receiver, and to a command that stops its mail.
             self.tab_to("#queues a[href*='mx.example']")
             self.page.press("Enter")
-            self.see("h1", "^Mail to mx.example.com waits since ", want)
+            self.see("h1", "^Mail to mx.example.com waits$", want)
             self.assertEqual(self.page.run("document.activeElement.id"), "first")
-            self.see("#why", "1 is kept for mta4.* mta4 is down", want)
-            self.see("#holders", r"mta1 0 .* mta2 [1-4] [1-4] .* mta4 – – – down$", want)
-            self.see("#past", "mta3: 6 → 60.* waiting")
-            self.see("#happens", "at most 3 open connections from now on.*That end waits while mta3 has a different configuration. mta4 gets")
-            self.enter("[name=limit]", "9")
-            self.see("#happens", "up to 9 open connections.*A higher limit waits while mta3")
-            self.check_access("Over time", "Who has the slots", "What a connection needs", "Change it for a time",
-                              "Changes of this limit")
-            self.page.run("document.querySelector('[value=stop]').click()")
-            self.tab_to("[name=reason]")
-            self.page.write("it's $(late)")
-            self.tab_to("#command button")
+            self.see("#limits", r"Mail waits since .* 1 is kept for mta4.* mta1 0 .* mta2 [1-4] [1-4] .* mta4 – – – down ", want)
+            self.see("#tasks", "mta4 is down")
+            self.see("#changes", "^when who what state [^→]* 6 → 60[^→]* waiting[^→]*$")
+            self.check_access("To do", "Mail", "Changes", "Full today", "mx.example.com host")
+            self.tab_to("#limits button")
             self.page.press("Enter")
-            command = self.text("#command code")
-            self.assertRegex(command, "^slotshare override set 0 --host mx.example.com --for 2h --reason ")
-            self.run_command()
+            command = self.text("#limits code")
+            self.assertRegex(command, "^slotshare override set --host mx.example.com NUMBER --for 1h ")
+            self.assertIn(a.ask("override", "set", "--host", "mx.example.com", "0", "--for", "1h", "--wait", "0")[0], (0, 75))
             self.see("h1", "^Mail to mx.example.com is stopped$")
-            self.see("#past", r"6 → 0 until .*: it's \$\(late\) in force")
-            self.assertTrue(self.page.run("document.activeElement.matches('#command button')"))
-            self.page.run("document.querySelector('[name=reason]').removeAttribute('maxlength')")
-            self.enter("[name=reason]", "")
+            self.enter("#find", "")
             self.page.paste()
             self.assertEqual(self.page.run("document.activeElement.value"), command)
 
@@ -197,7 +244,7 @@ class OnASingleHost(Case):
 
     def test_commands_change_what_the_page_shows(self) -> None:
         cluster, _ = self.start(
-            "[global]\ncluster_max_outbound_connections = 20\ncluster_outbound_throttle_messages = 100/60\n"
+            "[global]\ncluster_max_outbound_connections = 20\ncluster_outbound_throttle_messages = 100/1h\n"
             f'[binding "{DISGUISED}"]\ncluster_max_outbound_connections = 9\n'
             '[host "*.example.net"]\ncluster_max_outbound_connections = 8\n'
             '[limit "each"]\nhosts = *.example.org\ncount_per = host\ncluster_max_outbound_connections = 9\n'
@@ -205,39 +252,121 @@ class OnASingleHost(Case):
 
         def limit_of(name: str) -> int:
             query = urllib.parse.urlencode({"counter": name})
-            return int(json.loads(cluster.get(f"/status.json?{query}")[2])["needs"][0]["limit"])
+            found = json.loads(cluster.get(f"/page.json?{query}")[2])["limits"]
+            return int(next(limit for limit in found if limit["counter"] == name)["limit"])
         self.open(cluster)
         self.see("h1", "^OK. No mail waits")
         part, other = "limit:each,host:a.example.org", "limit:each,host:b.example.org"
-        for name, title, to, neighbour, wide in (
-                ("domain:a.example", "a.example", 40, "domain:b.example", False),
-                ("mx.example.net", r"\*.example.net", 3, "domain:b.example", False),
-                (part, "a.example.org", 2, other, False),
-                (f"binding:{DISGUISED}", "binding “x\ufffdgnp.exe”", 4, "domain:b.example", False),
-                (part, "a.example.org", 5, other, False),
-                ("global,messages", "global", 50, "domain:b.example", False),
-                (other, "b.example.org", 30, "limit:each,host:c.example.org", True)):
+        for name, title, words, to, neighbour, wide in (
+                ("domain:a.example", "a.example", "To change it", 40, "domain:b.example", False),
+                ("host:*.example.net", r"\*.example.net", "To change it", 3, "domain:b.example", False),
+                (part, "a.example.org", "To lower it", 2, other, False),
+                (f"binding:{DISGUISED}", "binding “x\ufffdgnp.exe”", "To change it", 4, "domain:b.example", False),
+                (other, "b.example.org", "To raise it", 30, "limit:each,host:c.example.org", True)):
             with self.subTest(name=name, to=to):
                 before = limit_of(neighbour)
-                self.go(name, f"^No mail (to|under) {title} waits")
-                self.enter("[name=limit]", str(to))
-                self.assertEqual("for every receiver" in self.text("#happens"), wide)
+                self.go(name, f"[Mm]ail (to|under) {title} ")
+                self.assertEqual(f"{words}, for all that" in self.text("#limits > section"), wide)
                 self.assertNotIn("\u202e", self.page.run("document.body.textContent"))
-                self.run_command()
+                self.run_command(to, words)
                 self.assertEqual((limit_of(name), limit_of(neighbour)), (to, to if wide else before))
-        self.go("domain:a.example", "^No mail to a.example")
-        self.see("#may-clear:not([hidden])", "Return")
-        self.page.run("document.querySelector('[value=clear]').click()")
-        self.run_command()
+        self.go("domain:a.example", "mail to a.example")
+        self.run_command(after="To return")
         self.assertEqual(limit_of("domain:a.example"), 20)
-        self.go("limit:here,node", "^No mail under limit “here”")
-        self.assertRegex(self.text("#change"), r"^Each host has this limit by itself.*\.ini:\d+, and run slotshare reload.$")
+        self.go("limit:here,node", "^Mail under limit “here” has room")
+        self.see("#limits", r"\.ini:\d+\. .* Only its file can raise it")
         self.assertEqual(self.page.run("['starts', 'recipients', 'node-recipients'].map(end => nameOf(`host:a,${end}`).rest)"),
                          ["host, new connections", "host, recipients", "host, recipients of each host"])
         for state, text in (("works", "at least 4 of 6"), ("down", "4 of 6")):  # a node behind a cut link has slots, too
             status = {"segment": {"node": "a"}, "cluster": [{"name": "a", "unheard": ["b"]}, {"name": "b", "state": state}]}
             self.assertEqual(self.page.run(f"usage({{in_use: 4, limit: 6, partial: isPartial({json.dumps(status)})}})[0]"), text)
-        self.go(f"limit:{MARKUP}", f"^No limit is called limit:{re.escape(MARKUP)}$")
+        self.go(f"limit:{MARKUP}", f"^This page knows of no limit on mail under limit “{re.escape(MARKUP)}”$")
+
+    def test_a_row_opens_the_limit_that_is_full(self) -> None:
+        cluster, node = self.start(QUICK_START)
+        self.assertEqual(cluster.worker(0, "smtp.google.com").take_all(), 5)
+        send(node, "--domain", "partner.example", count=3)
+        send(node, "--domain", "both.example", count=4)
+        send(node, "--domain", "c.example", "--sender", "bob", "--recipients", "200")
+        self.hold(node, 20, "--domain", "plain.example")
+        self.open(cluster)
+        for row, full, raised in (("limit:google", "5 of 5 connections .* this host bridge_holder: 5 5 ", "5 of 600 connections"),
+                                  ("domain:plain.example", "20 of 20 connections .* this host slotshare: 20 ", "20 of 600 connections"),
+                                  ("limit:partner", "3 of 3 messages an hour", "3 of 600 messages"),
+                                  ("limit:both", "4 of 4 messages an hour", "0 of 3 connections .* 4 of 600 messages"),
+                                  ("limit:each,sender:bob", "200 of 200 recipients an hour", "200 of 600 recipients")):
+            with self.subTest(row=row), reporting(os.path.join(node.directory, node.segment), {"name": row, "queued": 60}):
+                self.click("#back a", "^OK. 60 messages ")
+                self.click(f"#queues a[href='#{urllib.parse.urlencode({'counter': row})}']", "^Mail .* waits$")
+                self.see("#limits > section", f"Full: {full}")
+                self.run_command(600)
+                self.see("#limits", raised)
+        self.run_command(after="For more about it")
+
+    def hold(self, node: Node, count: int, *names: str) -> None:
+        for _ in range(count):
+            process = self.enterContext(subprocess.Popen(
+                [SLOTSHARE, "run", "--name", node.segment, "--directory", node.directory, *names, "--", "sh", "-c", "echo; read -r _"],
+                stdin=subprocess.PIPE, stdout=subprocess.PIPE))
+            self.assertEqual(process.stdout.readline(), b"\n")
+
+    def test_what_stops_mail_is_at_the_top(self) -> None:
+        cluster, node = self.start(QUICK_START)
+        self.open(cluster)
+        self.page.resize(390, 700)
+        self.see("h1[data-level=ok]", "^OK")
+
+        # No mail has been tried, so there is no counter.
+        act("anna", node, "override", "set", "0", "--limit", "google", "--for", "1h")
+        self.see("h1[data-level=warning]", "^STOPPED: mail under limit “google”$")
+        self.click("#holds a", "^Mail under limit “google” is stopped$")
+        self.run_command(after="To end the override", within="#holds")
+        self.click("#back a", "^OK")
+
+        self.assertEqual(node.ask("pause", "--to", "gmail.com", "--for", "2h", "--reason", MARKUP)[0], 0)
+        rows = [{"name": f"domain:{n}.example", "queued": 20} for n in range(7)]
+        with reporting(os.path.join(node.directory, node.segment), *rows, {"name": "limit:pause:to:gmail.com", "queued": 9, "closed": 9}):
+            self.see("#holds", rf"^PAUSED: --to gmail.com until .*, by \S+: {re.escape(MARKUP)} To end the pause: slotshare resume ")
+            self.assertLess(self.page.run("document.querySelector('#holds code').getBoundingClientRect().bottom"), 500)
+            self.see("#queues [data-key*=pause]", r"^gmail.com paused until .* – 9 .* paused$")
+            self.click("#queues [data-key*=pause] a", "^Mail to gmail.com is paused$")
+        self.click("#back a", "^PAUSED")
+        self.search("GMail.com", "^Mail to gmail.com is paused$")
+        self.run_command(after="To end the pause", within="#holds")
+        self.see("h1", "^This page cannot tell whether mail to gmail.com waits$")
+
+        self.assertEqual(node.ask("pause", "--from", "eve")[0], 0)
+        self.search("eve", "eve is paused$")
+        self.run_command(after="To end the pause", within="#sender")
+        self.click("#back a", "^OK")
+
+    def test_each_of_many_pauses_is_listed(self) -> None:
+        cluster, node = self.start(QUICK_START)
+        for n in range(60):
+            self.assertEqual(node.ask("pause", "--to", f"{n}.example")[0], 0)
+        self.open(cluster)
+        self.see("h1", r"^PAUSED: .* \(and 59 more\)$")
+        self.see("#holds", " of 60. Show more")
+        self.assertEqual(cluster.get("/metrics")[2].count('kind="pause"'), 60)
+
+    def test_a_stale_page_is_never_green(self) -> None:
+        cluster, node = self.start(limits())
+        self.open(cluster)
+        self.see("h1[data-level=ok]", "^OK")
+        self.page.run("document.querySelector('#pause').click()")
+        self.see("h1[data-level=note]", "^Updates are paused")
+        self.page.run("document.querySelector('#pause').click()")
+        self.see("h1[data-level=ok]", "^OK")
+
+        node.process.send_signal(signal.SIGSTOP)
+        self.addCleanup(node.process.send_signal, signal.SIGCONT)
+        self.see("h1[data-level=critical]", "^No current status$")
+        self.page.run("document.querySelector('#log').open = true")
+        self.see("#events", "started")
+        self.page.run("document.querySelector('#grants').click()")
+        self.assertEqual(self.text("h1[data-level=critical]"), "No current status")
+        node.process.send_signal(signal.SIGCONT)
+        self.see("h1[data-level=ok]", "^OK")
 
     def test_a_later_file_keeps_an_earlier_setting(self) -> None:
         cluster, node = self.start('[limit "big"]\nhosts = mx.example.com\ncount_per = address\nconnections = 5\n')
@@ -261,7 +390,7 @@ class OnASingleHost(Case):
         wait_for("its counter", cluster.worker(0).take)  # the crash may have come before it was stored
         self.open(cluster)
         self.go("mx.example.com", "mx.example.com")
-        self.see("#why", r"[12] are known to be sent. Only assumed: 1\d, because this host .* just before a boot \(until \S+")
+        self.see("#limits", r"[12] are known to be sent. Only assumed: 1\d, because this host .* just before a boot \(until \S+")
 
     def test_trouble_comes_first(self) -> None:
         cluster, node = self.start("[global]\nconnections = 20\n")
@@ -316,11 +445,10 @@ class OnASingleHost(Case):
         self.see("#counters", "mx.example.com host 3 of 6")
         self.assertEqual(self.page.run("[document.activeElement.textContent, String(getSelection())]"), ["mx.example.com"] * 2)
 
-        self.enter("#find", "4999")
-        self.see("#counters tbody", r"^\S*4999\S* domain 1 of 20 \S+ \S+ \S+$")
-        self.enter("#find", "blue.example")
-        self.page.press("Enter")
-        self.see("#why", "^Host: 0 of 12 in use.$")
+        self.search("4999", "1 receiver found$")
+        self.see("#queues tbody", r"^\S*4999\S* domain 1 of 20 connections ")
+        self.search("blue.example", "mail to blue.example")
+        self.see("#limits", "blue.example host 0 of 12 connections")
 
 
 if __name__ == "__main__":

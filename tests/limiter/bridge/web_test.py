@@ -153,22 +153,16 @@ class Web(unittest.TestCase):
         self.assertRegex(text, r"^segment +mta1 (?s:.*)\nhost:mx.example.com +3 +4 +4 (?s:.*)"
                                r"\nmta1 +this node (?s:.*) started +version=")
 
-    def test_found_and_sorted(self):
-        """The server does both, because the page gets only some of many counters."""
+    def test_search_and_history(self):
+        """The server searches, because the page gets only some of many counters."""
         self.start()
         wait_for("the session", lambda: self.get("/readyz")[0] == 200)
         for host, slots in (("a.example", 1), ("b.example", 3), ("c.example", 2)):
             self.hold(slots, host)
 
-        def names(query):
-            status, _, text = self.get("/status.json?" + query)
-            self.assertEqual(status, 200, text)
-            return [c["name"] for c in json.loads(text)["counters"]]
-        self.assertEqual(names("sort=in_use"), ["host:b.example", "host:c.example", "host:a.example"])
-        self.assertEqual(names("sort=name"), ["host:a.example", "host:b.example", "host:c.example"])
-        self.assertEqual(names("find=C.exa&sort=takes"), ["host:c.example"])
-        self.assertEqual(self.get("/status.json?sort=nonsense")[0], 400)
-        self.assertEqual(self.get("/status.json?sort=" + "x" * 99)[0], 400)
+        found = json.loads(self.get("/page.json?find=C.exa")[2])["rows"]
+        self.assertEqual([row["name"] for row in found if row["role"] == "matches"], ["host:c.example"])
+        self.assertEqual(self.get("/page.json?find=" + "x" * 999)[0], 400)
         # What the limits did in the last hours: at the second reading of the bridge, five seconds later.
         def today():
             found = {c["name"]: c for c in json.loads(self.get("/history.json")[2])["counters"]}

@@ -162,7 +162,7 @@ static void without_limit(void **state) {
             history_add(history, &row.stat);
         }
     }
-    json_t *found = history_recent_json(history, &snapshot, "");
+    json_t *found = history_recent_json(history, &snapshot);
     json_t *in_use =
         json_object_get(json_object_get(json_object_get(found, "counters"), "free"), "in_use");
     char *text = json_dumps(in_use, JSON_COMPACT);
