@@ -34,8 +34,7 @@ enum {
     LISTED_S = 5,    /* if the mail server reports that nothing is queued for it */
 
     GAP_S = 60, /* a shorter interruption of a delay does not reset the time since when it lasts */
-    RETRY_LOOKUPS_MAX =
-        100, /* one reading looks up the next free time of at most so many rate limits */
+    LOOKUPS_MAX = 100, /* one reading asks why so many rates refuse, and as many other limits */
 };
 
 /* The results of a visitor of <slotshare/stat.h>. */
@@ -46,8 +45,8 @@ struct reading {
     struct segment_reader *reader;
     const struct snapshot_choice *choice;
     struct snapshot *out;
-    uint64_t elapsed_ms;    /* since the last reading; 0: this is the first one */
-    unsigned retry_lookups; /* the calls of find_retry_time() so far */
+    uint64_t elapsed_ms;                  /* since the last reading; 0: this is the first one */
+    unsigned rate_lookups, other_lookups; /* the calls of look_up_refusal() so far */
     bool no_memory;
 };
 
@@ -128,18 +127,23 @@ static bool deferred_mail_still_waits(const struct snapshot *snapshot,
     return age_s <= LISTED_S || !mail_reports_show_no_backlog(&snapshot->reports, stat->name);
 }
 
-/* Set row->retry_ms to the time until a rate limit admits again. It stays 0 if the library knows
- * no such time, or if this reading has used up its lookups. */
-static void find_retry_time(struct reading *reading, const char *counter, struct counter_row *row) {
-    const unsigned earlier_lookups = reading->retry_lookups;
-    reading->retry_lookups++;
-    if (earlier_lookups >= RETRY_LOOKUPS_MAX) {
+/* Set row->refusal and row->retry_ms, unless this reading has used up its lookups. */
+static void look_up_refusal(struct reading *reading, const struct slotshare_counter_stat *stat,
+                            struct counter_row *row) {
+    slotshare *handle = reading->reader->handle;
+    unsigned *lookups = stat->seconds != 0 ? &reading->rate_lookups : &reading->other_lookups;
+    struct slotshare_explanation why;
+
+    if (*lookups == LOOKUPS_MAX) {
+        return;
+    }
+    (*lookups)++;
+    if (slotshare_explain_counter(handle, stat->name, &why) != SLOTSHARE_OK) {
         return;
     }
 
-    struct slotshare_explanation why;
-    const int result = slotshare_explain_counter(reading->reader->handle, counter, &why);
-    if (result == SLOTSHARE_OK && why.counter[0].retry_ms < INT64_MAX / 2) {
+    row->refusal = slotshare_explain_refusal(handle, &why, /* index = */ 0, /* recipients = */ 1);
+    if (stat->seconds != 0 && why.counter[0].retry_ms < INT64_MAX / 2) {
         row->retry_ms = (int64_t)why.counter[0].retry_ms;
     }
 }
@@ -191,8 +195,8 @@ static void forget_delay_after_gap(struct counter_totals *totals, uint32_t now) 
 static void show_delay_in_row(struct reading *reading, const struct slotshare_counter_stat *stat,
                               const struct counter_totals *totals, struct counter_row *row) {
     row->held_since = totals->held_since;
-    if (row->held_since != 0 && stat->seconds != 0) {
-        find_retry_time(reading, stat->name, row);
+    if (row->held_since != 0) {
+        look_up_refusal(reading, stat, row);
     }
 }
 

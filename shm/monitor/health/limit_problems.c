@@ -71,8 +71,6 @@ void problem_write_when_rate_admits(FILE *out, int64_t retry_ms, bool is_rest_el
  * hosts are then of no interest to the operator. */
 static bool is_full_only_from_normal_load(const struct snapshot *snapshot,
                                           const struct counter_row *row) {
-    const struct slotshare_segment_stat *segment = &snapshot->segment.stat;
-
     if (row->stat.seconds != 0 || row->stat.limit <= 0) {
         return false;
     }
@@ -81,22 +79,33 @@ static bool is_full_only_from_normal_load(const struct snapshot *snapshot,
     if (!is_mostly_in_use || row->overridden || row->closed) {
         return false;
     }
-    if (segment->drained || (segment->clustered && !segment->session)) {
+    if (row->refusal == SLOTSHARE_REFUSAL_DRAINED || row->refusal == SLOTSHARE_REFUSAL_NO_SESSION) {
         return false;
     }
     return status_file_find_problem(snapshot->status_file, "down", /* about = */ NULL) == NULL;
 }
 
-/* Write why this node cannot use what the cluster has left of a limit. */
-static void write_share_of_this_node(FILE *out, const struct slotshare_segment_stat *segment,
-                                     const struct slotshare_counter_stat *stat) {
-    fprintf(out, ", and %s ", segment->node);
-    if (segment->drained) {
-        fputs("is drained", out);
-    } else if (stat->share == 0) {
-        fputs("has no share of it now", out);
-    } else {
-        fprintf(out, "uses %d of its share of %d", stat->in_use, stat->share);
+/* Write why this node cannot use what is left of a limit. */
+static void write_refusal(FILE *out, const struct slotshare_segment_stat *segment,
+                          const struct counter_row *row) {
+    const char *node = segment->clustered ? segment->node : "this host";
+
+    switch (row->refusal) {
+    case SLOTSHARE_REFUSAL_DRAINED:
+        fprintf(out, ", and %s is drained", node);
+        break;
+    case SLOTSHARE_REFUSAL_NO_SESSION:
+        fprintf(out, ", and %s has no session", node);
+        break;
+    case SLOTSHARE_REFUSAL_AFTER_START:
+        fprintf(out, ", and %s does not know what was sent before its start", node);
+        break;
+    case SLOTSHARE_REFUSAL_SHARE:
+        fprintf(out, ", and %s uses %d of its share of %d", node, row->stat.in_use,
+                row->stat.share);
+        break;
+    default:
+        break;
     }
 }
 
@@ -112,8 +121,8 @@ static void write_why_mail_waits(FILE *out, const struct snapshot *snapshot,
 
     const bool is_rest_elsewhere =
         snapshot->segment.stat.clustered && stat->cluster_in_use < stat->limit;
-    if (kept_text[0] == '\0' && is_rest_elsewhere) {
-        write_share_of_this_node(out, &snapshot->segment.stat, stat);
+    if (kept_text[0] == '\0' && stat->cluster_in_use < stat->limit) {
+        write_refusal(out, &snapshot->segment.stat, row);
     }
 
     if (row->retry_ms > 0) {

@@ -301,6 +301,13 @@ class FromSegment(Case):
         waiter.kill()
         waiter.wait()
 
+    def test_status_names_the_cause_of_a_wait(self):
+        self.make_segment('[limit "r"]\ndomains = r.example\nmessage_rate = 5/50s\n')
+        self.start(SLOTSHARE, "run", "--domain", "r.example", "--wait", "forever", "true")
+        eventually("it names the start", lambda: "does not know what was sent before" in self.call(SLOTSHARE, "status")[1])
+        self.call(SLOTSHARE, "drain")
+        eventually("it names the drain", lambda: "within 50s, and this host is drained" in self.call(SLOTSHARE, "status")[1])
+
     def test_a_long_rate_after_the_start(self) -> None:
         self.make_segment('[host "r.example"]\ncluster_outbound_throttle_connections = 5/86400\n')
         self.assertRegex(self.call(SLOTSHARE, "explain", "--host", "r.example")[1],
