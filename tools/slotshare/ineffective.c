@@ -241,6 +241,23 @@ static void print_defeated_limits(const struct conf *conf, const struct relay *r
     free(routes.reaches);
 }
 
+bool relay_defeats_section(const struct conf *conf, const char *section, struct relay *relay) {
+    struct other_routes routes = {
+        .conf = conf, .reaches = calloc(conf->limits + 1, sizeof(bool)), .direct_has_hosts = true};
+    char header[CONF_SECTION_TEXT];
+    bool is_defeated = false;
+
+    const bool is_certain = routes.reaches != NULL && find_postfix_relay(relay) &&
+                            routes_visit_next_hops(ROUTES_OF_POSTFIX, note_next_hop, &routes);
+    for (size_t i = 0; is_certain && i < conf->limits; i++) {
+        if (strcmp(section_format_header(&conf->limit[i], header), section) == 0) {
+            is_defeated = !routes.reaches[i];
+        }
+    }
+    free(routes.reaches);
+    return is_defeated;
+}
+
 int list_limits_behind_relay(const char *path) {
     struct conf_errors errors = {0};
     struct conf *conf = NULL;

@@ -6,12 +6,17 @@
  * error, and change no exit status. A `conf` of NULL is an unknown file.
  */
 #include "conf/conf.h"
+#include "tools/slotshare/routes.h"
 
 void warn_of_ineffective_limits(const struct conf *conf);
 
 /** @param names  as typed, because they can narrow a [limit] to one receiver */
 void warn_of_ineffective_override(const struct conf *conf, const struct conf_override *override,
                                   const struct slotshare_section *names);
+
+/** Return whether this host's Postfix certainly sends all mail of a section through *relay, to
+ * which the section does not apply. @param section  its header */
+bool relay_defeats_section(const struct conf *conf, const char *section, struct relay *relay);
 
 /** `slotshare __behind_relay FILE`, for `slotshare postfix check`: print a line for each of the
  * operator's own limits that Postfix's relay certainly defeats.

@@ -158,8 +158,13 @@ class SingleHost(Case):
             while not found.done():
                 self.assertEqual(worker.take(), 0)
                 time.sleep(0.1)
-        for command in (found.result()["command"], advised(node, "why", "all")):
-            self.assertIn("is full: 1 of 1 in use", self.succeeds(node, command))
+        with subprocess.Popen(["slotshare", "run", "--host", HOST, "--wait", "forever", "true"], env=environment(node)) as waiter:
+            try:
+                poll("the waiter", lambda: "for another limit" in explain(node, "all"))
+                for command in (found.result()["command"], advised(node, "why", "all")):
+                    self.assertIn("is full: 1 of 1 in use", self.succeeds(node, command))
+            finally:
+                waiter.kill()
         self.succeeds(node, advised(node, "allow more").replace("NUMBER", "2"))
         self.assertEqual(worker.take(2), 1)
 

@@ -146,7 +146,7 @@ class Waiting(Case):
     def check_transport(self, section, row, transport=":"):
         far, near, _ = self.answers(f"{section}\nconnections = 0\n", row, ("far.example", transport))
         self.assertRegex(far, f'^far.example: mail WAITS: .*"slow".*; 9 queued under {row}; allow more')
-        self.assertEqual(near, "near.example: no limit applies" + f"; perhaps unrelated: mail is queued under {row}" * (transport != ":"))
+        self.assertEqual(near, "near.example: no limit applies")
 
     def test_the_row_of_a_domain_reveals_its_transport(self):
         self.check_transport('[limit "slow"]\nbindings = slow\ncount_per = domain', "limit:slow,domain:far.example")
@@ -192,6 +192,14 @@ class Waiting(Case):
         self.assertRegex(far, RELAYED.replace("probably", "Postfix"))
         self.assertRegex(unknown, RELAYED.replace("probably", "Postfix"))
         self.assertEqual(near, "near.example: no limit applies")
+
+    def test_a_limit_that_the_relay_defeats_holds_no_mail(self):
+        self.answers('[limit "deal"]\ndomains = far.example\nconnections = 0\n' + RELAY, "limit:other",
+                     relayhost="[relay.example]", transport_maps="")
+        with reporting(self.path("slotshare")):
+            self.assertIn("deal: it does not apply on this host: Postfix sends that mail through relay.example\n",
+                          self.call(SLOTSHARE, "explain", "deal")[1])
+            self.assertIn("relay: mail WAITS", self.call(SLOTSHARE, "explain", "relay")[1])
 
     def test_a_transport_map_covers_subdomains(self):
         self.assertNotIn("relay", self.behind_relay("limit:relay", ".example", "smtp:[inner.example]")[0])

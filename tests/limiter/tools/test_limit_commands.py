@@ -65,7 +65,7 @@ class Commands(SendersCase):
 
     def test_a_pause_and_a_drain(self):
         self.make_segment()
-        for stop, refusal in (("pause", "--from", MAIL[1]), "paused"), (("pause", "--to", "far.example"), "paused"), (("drain",), "drained"):
+        for refusal, *stop in ("paused", "pause", "--from", MAIL[1]), ("paused", "pause", "--to", "far.example"), ("drained", "drain"):
             self.assertEqual(self.call(SLOTSHARE, *stop)[0], 0)
             limit = next(limit for limit in self.limits(MAIL) if limit["refusal"] == refusal)
             self.paste(limit["commands"]["end"])

@@ -65,11 +65,6 @@ static bool is_for_receiver(const struct question *question, const char *about) 
                                             (struct slotshare_connection){"", about, about}));
 }
 
-static bool is_sent_by_postfix(const struct findings *facts) {
-    const struct mail_reports *reports = &facts->snapshot.reports;
-    return reports->count == 1 && strcmp(reports->report[0]->server, "Postfix") == 0;
-}
-
 /* Return whether a connection to the relay counts against the counter in the question. */
 static bool relay_has_asked_counter(const struct question *question, const struct findings *facts,
                                     const char *relay) {
@@ -97,7 +92,7 @@ static bool query_may_take_relay(const struct question *question, const char *re
     if (has_host && (facts->target.mx.count == 0 || facts->target.is_relayed)) {
         return false;
     }
-    if (!is_sent_by_postfix(facts)) {
+    if (!explain_is_sent_by_postfix(facts)) {
         return true;
     }
 

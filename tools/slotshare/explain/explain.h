@@ -61,13 +61,20 @@ struct findings {
     const json_t *held_sender;      /* the row from explain_find_sender_at_limit() */
     struct problem_list problems;   /* those of `status` that concern this mail (concern.h) */
     const json_t *failing;          /* this mail's row with the most failures; NULL: none */
-    bool failing_is_shared;         /* that row also has other mail */
-    char bridge_error[1024];        /* error of the request to the bridge; "": none */
+    bool is_behind_relay;    /* target.relay takes the mail of the explained counter past it */
+    bool failing_is_shared;  /* that row also has other mail */
+    char bridge_error[1024]; /* error of the request to the bridge; "": none */
 };
 
 /** Return whether the question is about a counter, and not about a connection. */
 static inline bool explain_asks_about_counter(const struct findings *facts) {
     return facts->target.counter[0] != '\0';
+}
+
+/** Return whether Postfix is the only program that reports mail on this host. */
+static inline bool explain_is_sent_by_postfix(const struct findings *facts) {
+    const struct mail_reports *reports = &facts->snapshot.reports;
+    return reports->count == 1 && strcmp(reports->report[0]->server, "Postfix") == 0;
 }
 
 /** Return whether a limit counts events within a window of time, and not open connections. */

@@ -22,16 +22,9 @@ struct target {
     int status;         /**< EX_TEMPFAIL: no name server answers, so limits by host are left out */
     struct relay relay; /**< the mail server's relay */
     bool is_relayed;    /**< the connection is to the relay, certainly or probably */
-    /** The queued mail by which the binding was chosen (waiting.h). */
-    struct {
-        char row[SLOTSHARE_COUNTER_MAX + 1]; /**< its row in the table of mail; "": none */
-        int64_t queued;  /**< its messages; 0: they seem to be for other receivers */
-        bool is_assumed; /**< nothing shows that the domain's mail has that binding */
-    } waiting;
+    bool is_binding_assumed; /**< it has queued mail, but perhaps for other receivers (waiting.h) */
     /** The counter to explain, if the text does not name a connection. */
     char counter[SLOTSHARE_COUNTER_MAX + 1];
-    /** Another counter that delays the mail of `counter`; "": none. */
-    char other[SLOTSHARE_COUNTER_MAX + 1];
 };
 
 /** Return whether the text is the whole name of a counter, or the value of one of its parts. For

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * slotshare explain: find the counter that the operand names, and another one that delays its mail.
+ * slotshare explain: find the counter that the operand names.
  *
  * The operand, out->text, can be the name of a counter, a part of such a name, or the name of a
  * section of the file. If it fits several counters, the most urgent one is chosen. A snapshot of
@@ -14,12 +14,6 @@
 #include "conf/base/name.h"
 #include "conf/base/parser.h"
 #include "conf/base/sender.h"
-#include "shm/monitor/health/list.h"
-#include "tools/slotshare/explain/waiting.h"
-
-enum { OTHER_COUNTERS_TRIED_MAX = 100 };
-
-/* ---- counters, by a part of their names ---- */
 
 bool counter_name_has_part(const char *counter, const char *text) {
     const size_t length = strlen(text);
@@ -152,58 +146,4 @@ bool find_named_counter(const struct limits *limits, const struct snapshot *snap
         return true;
     }
     return has_counter; /* a former counter, which is still in out->counter */
-}
-
-/* ---- other limits of the same mail ---- */
-
-/* Return whether a connection with the names that are in the counter `named` also counts
- * against `counter`. */
-static bool connection_also_uses_counter(const struct limits *limits, const char *named,
-                                         const char *counter) {
-    struct name_parts name;
-    struct slotshare_explanation why = {.count = 0};
-    if (!name_split_counter(named, &name) || !connection_has_any_name(&name.connection)) {
-        return false;
-    }
-    if (limits_explain(limits, &name.connection, /* counter = */ "", &why) != SLOTSHARE_OK) {
-        return false;
-    }
-
-    bool found = false;
-    for (uint32_t i = 0; i < why.count; i++) {
-        if (!found && strcmp(why.counter[i].counter, counter) == 0) {
-            found = true;
-        }
-    }
-    return found;
-}
-
-static bool is_full_and_has_refused(const struct slotshare_counter_stat *stat) {
-    const bool is_enforced = !stat->observed && stat->limit >= 0;
-    return is_enforced && stat->cluster_in_use >= stat->limit && stat->refusals > 0;
-}
-
-void find_other_blocking_counter(const struct limits *limits, const struct snapshot *snapshot,
-                                 struct target *out) {
-    struct problem_list problems;
-    unsigned tried = 0;
-    problems_detect(snapshot, PROBLEM_WAIT_MS, &problems);
-
-    for (size_t i = 0; i < snapshot->counters && tried < OTHER_COUNTERS_TRIED_MAX; i++) {
-        const struct slotshare_counter_stat *stat = &snapshot->counter[i].stat;
-        const bool refuses = is_full_and_has_refused(stat);
-        if (strcmp(stat->name, out->counter) == 0) {
-            continue;
-        }
-        if (!refuses && problem_list_find(&problems, PROBLEM_WAITS, NULL, stat->name) == NULL) {
-            continue;
-        }
-
-        tried++;
-        if (connection_also_uses_counter(limits, stat->name, out->counter) ||
-            connection_also_uses_counter(limits, out->counter, stat->name)) {
-            memcpy(out->other, stat->name, sizeof out->other);
-            return;
-        }
-    }
 }

@@ -21,8 +21,3 @@ bool find_most_relevant_counter(const struct snapshot *snapshot, struct target *
  * counters of a limit remain for a while, so prefer one that the rules still know. */
 bool find_named_counter(const struct limits *limits, const struct snapshot *snapshot,
                         const struct conf *conf, struct target *out);
-
-/** Set out->other to another counter that delays the mail of out->counter, on this node or on
- * another one, if there is such a counter. */
-void find_other_blocking_counter(const struct limits *limits, const struct snapshot *snapshot,
-                                 struct target *out);

@@ -17,38 +17,25 @@
 #include "shm/monitor/mail/table.h"
 #include "tools/slotshare/limit_source.h"
 
-/* Return the set of rows of a connection's limits, without those of senders. json_decref() it. */
-static json_t *rows_of_connection(const struct limits *limits, const json_t *table,
-                                  struct slotshare_connection to) {
-    struct slotshare_explanation why;
-    json_t *rows = json_object();
-
-    if (limits_explain(limits, &to, /* counter = */ "", &why) != SLOTSHARE_OK) {
-        return rows;
-    }
-
-    for (uint32_t i = 0; i < why.count; i++) {
-        const json_t *row = mail_table_find_row(table, why.counter[i].counter);
-        if (row != NULL && !counter_is_of_sender(why.counter[i].counter)) {
-            (void)json_object_set(rows, field_text(row, "name"), (json_t *)row);
-        }
-    }
-    return rows;
-}
-
-/* Return the set of rows for all MX hosts of the target, or for its one host if it has no list
- * of them. json_decref() it. */
+/* Return the set of rows of a binding's limits for the target, with each of its MX hosts, but
+ * without those of senders. json_decref() it. */
 static json_t *rows_of_target(const struct limits *limits, const json_t *table, const char *binding,
                               const struct target *target) {
     struct slotshare_connection to = {binding, target->domain, target->host};
+    struct slotshare_explanation why;
     json_t *rows = json_object();
 
     /* Without MX hosts, there is one round, for target->host. */
     for (size_t i = 0; i == 0 || i < target->mx.count; i++) {
         to.host = target->mx.count > 0 ? target->mx.host[i].name : target->host;
-        json_t *of_host = rows_of_connection(limits, table, to);
-        (void)json_object_update(rows, of_host);
-        json_decref(of_host);
+        const bool is_valid = limits_explain(limits, &to, /* counter = */ "", &why) == SLOTSHARE_OK;
+
+        for (uint32_t k = 0; is_valid && k < why.count; k++) {
+            const json_t *row = mail_table_find_row(table, why.counter[k].counter);
+            if (row != NULL && !counter_is_of_sender(why.counter[k].counter)) {
+                (void)json_object_set(rows, field_text(row, "name"), (json_t *)row);
+            }
+        }
     }
     return rows;
 }
@@ -87,51 +74,15 @@ void waiting_add_bindings_of_file(const struct conf *conf, json_t *bindings) {
     }
 }
 
-/* A binding that the waiting mail may use. */
-struct candidate {
-    const char *binding;
-    /* Of the rows that it adds, the one with the longest queue; NULL: it adds none. The row and its
-     * name belong to the table of mail. */
-    const json_t *row;
-    const char *row_name;
-    bool is_of_receiver; /* the limit of that row does not apply to just any receiver */
-};
+/* Return whether a binding's mail has this row only because of its receiver. */
+static bool row_names_receiver(const struct limits *limits, const json_t *table,
+                               const char *binding, const json_t *row) {
+    static const struct target anywhere = {.domain = ANY_RECEIVER, .host = ANY_RECEIVER};
+    json_t *rows = rows_of_target(limits, table, binding, &anywhere);
 
-/* Find the longest queue that a candidate adds. This takes ownership of the first two sets, which
- * have the rows of the candidate's binding: for the target, and for a receiver that no limit
- * names. */
-static void examine_candidate(struct candidate *candidate, json_t *rows,
-                              json_t *rows_of_any_receiver, const json_t *rows_without_binding) {
-    candidate->row = longest_queue(rows, rows_without_binding);
-    candidate->row_name = field_text(candidate->row, "name");
-    candidate->is_of_receiver = json_object_get(rows_of_any_receiver, candidate->row_name) == NULL;
-
+    const bool is_common = json_object_get(rows, field_text(row, "name")) != NULL;
     json_decref(rows);
-    json_decref(rows_of_any_receiver);
-}
-
-/* Record the best candidate so far in target->waiting, and make it the only binding to try. */
-static void accept_candidate(const struct candidate *candidate, bool is_assumed, json_t *bindings,
-                             struct target *target) {
-    target->waiting.is_assumed = is_assumed;
-    target->waiting.queued = field_number(candidate->row, "queued");
-    (void)snprintf(target->waiting.row, sizeof target->waiting.row, "%s", candidate->row_name);
-
-    (void)json_object_clear(bindings);
-    (void)json_object_set_new_nocheck(bindings, candidate->binding, json_true());
-}
-
-/* The queue of a candidate seems to be for other receivers, so do not try its binding. Unless a
- * candidate was accepted, note its row, which the answer names as perhaps unrelated. */
-static void reject_candidate(const struct candidate *candidate, json_t *bindings,
-                             struct target *target) {
-    const bool has_accepted_one = target->waiting.queued != 0;
-    if (has_accepted_one) {
-        return; /* `bindings` has only that one */
-    }
-
-    (void)snprintf(target->waiting.row, sizeof target->waiting.row, "%s", candidate->row_name);
-    (void)json_object_del(bindings, candidate->binding);
+    return !is_common;
 }
 
 /* Each candidate binding is judged by the longest queue among the rows that it adds.
@@ -152,26 +103,27 @@ void waiting_choose_bindings(const struct limits *limits, const json_t *table,
     (void)json_object_update(candidates, bindings);
     waiting_add_bindings_of_file(conf, candidates);
 
+    int64_t longest = 0;
     const char *binding;
     json_t *unused;
     json_object_foreach(candidates, binding, unused) {
         json_t *rows = rows_of_target(limits, table, binding, target);
-        json_t *rows_of_any_receiver = rows_of_connection(
-            limits, table, (struct slotshare_connection){binding, ANY_RECEIVER, ANY_RECEIVER});
-
-        struct candidate candidate;
-        candidate.binding = binding;
-        examine_candidate(&candidate, rows, rows_of_any_receiver, rows_without_binding);
-        if (field_number(candidate.row, "queued") <= target->waiting.queued) {
+        const json_t *row = longest_queue(rows, rows_without_binding); /* it belongs to `table` */
+        json_decref(rows);
+        if (field_number(row, "queued") <= longest) {
             continue;
         }
 
-        const bool is_certain = candidate.is_of_receiver || strcmp(binding, transport) == 0;
+        const bool is_certain =
+            strcmp(binding, transport) == 0 || row_names_receiver(limits, table, binding, row);
         const bool is_possible = *transport == '\0' || *binding == *ADDRESS_MARK;
         if (is_certain || (is_possible && !has_queue_without_binding)) {
-            accept_candidate(&candidate, /* is_assumed = */ !is_certain, bindings, target);
+            longest = field_number(row, "queued");
+            target->is_binding_assumed = !is_certain;
+            (void)json_object_clear(bindings);
+            (void)json_object_set_new_nocheck(bindings, binding, json_true());
         } else {
-            reject_candidate(&candidate, bindings, target);
+            (void)json_object_del(bindings, binding);
         }
     }
 

@@ -19,14 +19,10 @@
 void waiting_add_bindings_of_file(const struct conf *conf, json_t *bindings);
 
 /**
- * Narrow the bindings to try to the one with the most waiting mail, and set target->waiting. If
- * there is none, remove those whose mail is for other receivers.
+ * Narrow the bindings to try to the one with the most waiting mail, and set
+ * target->is_binding_assumed. If there is none, remove those whose mail is for other receivers.
  * @param conf      adds the bindings that it names; can be NULL
  * @param bindings  an object with one key for each
- * @param target    its field `waiting` must be zero. Afterwards, that has one of three states:
- *                  - queued > 0: the queue of the chosen binding;
- *                  - queued == 0, with a row: a queue that seems to be for other receivers;
- *                  - still zero: no binding adds a queue
  */
 void waiting_choose_bindings(const struct limits *limits, const json_t *table,
                              const struct conf *conf, json_t *bindings, struct target *target);
