@@ -4,6 +4,7 @@ causes its situation, and can return a repair, after which all must be well agai
 
 import collections
 import itertools
+import json
 import os
 import random
 import signal
@@ -639,6 +640,11 @@ def cluster(t):
 def flood_over_two_hosts(t):
     send_as(t, MALLORY, "one.example", 16)
     t.wait("the log has it", lambda: "event=sender_floods" in t.servers[-1].host.read(OUTPUT))
+
+    def view_has_all_mail():
+        [sender] = json.loads(t.servers[0].host.run("slotshare", "sender", "--json", MALLORY))["senders"]
+        return sender["queue"]["held"] > 0 and sender["queue"]["held"] + sender["limits"][0]["used"] == 16
+    t.wait("the view of the sender has all its mail", view_has_all_mail)
     return t.follow_advice
 
 
