@@ -406,11 +406,33 @@ static void describe_candidate(const struct sender_survey *survey, struct candid
     /* clang-format on */
 }
 
-/* Return whether an earlier candidate has the same counters, as a user's name and number can. */
-static bool repeats_limits(const json_t *chosen, const struct candidate *candidate) {
-    const json_t *limits = json_object_get(candidate->out, "limits");
-    return *candidate->number != '\0' &&
-           json_equal(json_object_get(json_array_get(chosen, 0), "limits"), limits);
+static bool has_counter(const json_t *sender, const char *counter) {
+    size_t i;
+    const json_t *limit;
+
+    json_array_foreach(json_object_get(sender, "limits"), i, limit) {
+        if (field_equals(limit, "counter", counter)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Return whether a user's number has only mail that is shown already under its name. */
+static bool repeats_named_user(const json_t *chosen, const struct candidate *candidate) {
+    const json_t *named = json_array_get(chosen, 0);
+    size_t i;
+    const json_t *limit;
+
+    if (named == NULL || *candidate->number == '\0') {
+        return false;
+    }
+    json_array_foreach(json_object_get(candidate->out, "limits"), i, limit) {
+        if (field_number(limit, "used") > 0 && !has_counter(named, field_text(limit, "counter"))) {
+            return false;
+        }
+    }
+    return true;
 }
 
 /* Choose among the candidates, and release the others. */
@@ -424,7 +446,7 @@ static json_t *choose_candidates(struct candidates *all) {
     for (size_t i = 0; i < all->count; i++) {
         const struct candidate *each = &all->each[i];
         const bool is_meant = strongest == EVIDENCE_NONE ? i == 0 : each->evidence == strongest;
-        if (is_meant && !repeats_limits(chosen, each)) {
+        if (is_meant && !repeats_named_user(chosen, each)) {
             (void)json_array_append(chosen, each->out);
         }
         json_decref(each->out);

@@ -145,6 +145,12 @@ class OneHost(Case):
             self.assertIn("6 of 100 recipients to b.example in 1h", text(node, "bob"))
             self.assertIn("no limit for senders applies", text(node, "news@shop.example"))
 
+    def test_a_user_that_is_listed_by_number(self):
+        with hosts(1, EACH + '[limit "number"]\ncount_per = sender\nsenders = uid:0\nrecipient_rate = 40/h\n') as [node]:
+            send(node, "uid:0", 3)
+            for typed in "root", "uid:0":
+                self.assertEqual(sorted(figures(node, typed)), [(3, 37), (3, 197)])
+
     def test_a_long_list_is_cut_and_says_so(self):
         with hosts(1) as [node]:
             for count in (*range(1, 24, 2), *range(24, 0, -2)):
@@ -163,7 +169,8 @@ class OneHost(Case):
             self.check_frees_after_an_hour(node, "eve", before, after)
             self.assertEqual((figures(node, "bob", "used", "left", "is_complete"), answer(node)["gaps"]), ([(88, 112, True)], []))
             self.assertEqual(listed(answer(node)["senders"]), [("eve", 200), ("bob", 88)])
-            self.assertEqual(node.ask("run", "--sender", "bob", "--domain", "a.example", "--recipients", "50", "--wait", "0", "true")[0], 75)
+            refused = node.ask("run", "--sender", "bob", "--domain", "a.example", "--recipients", "50", "--wait", "0", "true")
+            self.assertEqual(refused[0], 75)
             self.assertIn("slotshare-bridge does not run", text(node, "bob"))
 
 

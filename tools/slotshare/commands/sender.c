@@ -90,7 +90,7 @@ static void print_table(const json_t *senders) {
                    field_number(limit, "left"), field_number(limit, "limit"),
                    field_text(limit, "unit"),
                    text_duration_seconds(field_number(limit, "seconds")).text,
-                   field_is_true(limit, "shared") ? ", shared," : "", hosts.text);
+                   field_is_true(limit, "shared") ? " (shared)" : "", hosts.text);
     }
 }
 
