@@ -10,7 +10,8 @@
  *                                                takes precedence; or else the section
  *     a scope's rate, whose period it needs      the section   the section
  *
- * A limit of each host has no override of its section, and none that raises it.
+ * A limit of each host has no override of its section, and none that raises it. The raise of one
+ * sender does not open a section that is closed.
  */
 #include "shm/monitor/limit_command.h"
 
@@ -68,6 +69,10 @@ static bool is_of_one_sender(const struct name_parts *counter) {
     return *identity_split(counter->connection.binding).sender != '\0';
 }
 
+static bool is_section_closed(const struct slotshare_detail *detail) {
+    return detail->limit == 0 && (detail->flags & SLOTSHARE_DETAIL_OF_COUNTER) == 0;
+}
+
 /* Choose the names of an override by the table above. They point into `counter` or `detail`. */
 static enum limit_reach choose_names(const struct name_parts *counter,
                                      const struct slotshare_detail *detail,
@@ -86,7 +91,7 @@ static enum limit_reach choose_names(const struct name_parts *counter,
     if (is_per_node) {
         return LIMIT_REACH_NONE;
     }
-    if (counter->limit != NULL && is_of_one_sender(counter)) {
+    if (counter->limit != NULL && is_of_one_sender(counter) && !is_section_closed(detail)) {
         return LIMIT_REACH_COUNTER;
     }
 

@@ -466,6 +466,13 @@ class Named(Case):
         self.call(SLOTSHARE, "override", "set", "--limit", "unused", "0", "--for", "1h")
         self.assertIn('unused: mail WAITS: [limit "unused"] is closed: its limit is 0, lowered from 7 to 0', self.ask("unused"))
 
+    def test_a_counter_of_a_limit_need_not_exist(self):
+        each = self.config('[limit "each"]\ncount_per = domain\nmessage_rate = 0/h\n')
+        self.assertEqual(self.call(SLOTSHARE, "reload", "--config", each)[0], 0)
+        for name in "limit:each", "limit:each,domain:new.example,messages":
+            self.assertIn('[limit "each"] is closed', self.ask(name))
+        self.ask("limit:other", status=NO_HOST)
+
     def test_a_removed_limit(self):
         self.hold("--host", "mta5.yahoodns.example")
         self.config(self.CONFIG.replace('"yahoo"', '"other"'))

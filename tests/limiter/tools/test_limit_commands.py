@@ -63,6 +63,11 @@ class Commands(SendersCase):
                 self.check("raise", 30, raise_is_wide)
                 self.check("lower", 7, lower_is_wide)
 
+    def test_the_raise_of_a_sender_opens_its_closed_section(self):
+        self.begin('[limit "l"]\nsenders = *@shop.example\ncount_per = sender\nmessage_rate = 0/h\n')
+        self.paste(self.limit_of(0)["commands"]["raise"]["command"].replace("NUMBER", "5"))
+        self.assertEqual(self.send(MAIL[1]), 0)
+
     def test_a_pause_and_a_drain(self):
         self.make_segment()
         for refusal, *stop in ("paused", "pause", "--from", MAIL[1]), ("paused", "pause", "--to", "far.example"), ("drained", "drain"):

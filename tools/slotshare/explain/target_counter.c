@@ -113,11 +113,11 @@ static bool find_counter_of_example(const struct limits *limits, const struct co
     return false;
 }
 
-/* Set out->counter for a [limit] or a binding that the file has under the name out->text, even
+/* Set out->counter for a [limit] or a binding that the file has under this name, even
  * if it has counted nothing yet. If it has several limits, take the lowest.
  * @return false: there is none */
 static bool find_section_without_counter(const struct limits *limits, const struct conf *conf,
-                                         struct target *out) {
+                                         const char *name, struct target *out) {
     if (conf == NULL) {
         return false;
     }
@@ -125,7 +125,7 @@ static bool find_section_without_counter(const struct limits *limits, const stru
     const struct conf_limit *lowest = NULL;
     for (size_t i = 0; i < conf->limits; i++) {
         const struct conf_limit *limit = &conf->limit[i];
-        if (strcmp(limit->binding, out->text) != 0 || limit->limit < 0) {
+        if (strcmp(limit->binding, name) != 0 || limit->limit < 0) {
             continue;
         }
         if (lowest == NULL || limit->limit < lowest->limit) {
@@ -142,7 +142,17 @@ bool find_named_counter(const struct limits *limits, const struct snapshot *snap
     if (has_counter && limits_explain(limits, NULL, out->counter, &why) == SLOTSHARE_OK) {
         return true;
     }
-    if (find_section_without_counter(limits, conf, out)) {
+
+    /* The counter of a [limit] need not exist on this host, and a row lacks its suffix. */
+    struct name_parts parts;
+    const bool is_of_limit = name_split_counter(out->text, &parts) && parts.limit != NULL;
+    if (is_of_limit && limits_explain(limits, NULL, out->text, &why) == SLOTSHARE_OK) {
+        memcpy(out->counter, why.counter[0].counter, sizeof out->counter);
+        return true;
+    }
+
+    const bool is_whole_limit = is_of_limit && !connection_has_any_name(&parts.connection);
+    if (find_section_without_counter(limits, conf, is_whole_limit ? parts.limit : out->text, out)) {
         return true;
     }
     return has_counter; /* a former counter, which is still in out->counter */
