@@ -58,6 +58,12 @@ class Setup(collections.namedtuple("Setup", CHOICES)):
         return self.state != "drained" and not self.is_counted
 
     @property
+    def pauses_a_domain_instead(self):
+        """`pause --to` an MX host also names the domain of that name, whose mail Exim does hold behind a relay. So the commands show
+        that pause as one that holds, and only its own answer has to tell of the relay."""
+        return self.state == "paused" and self.is_hidden and self.sees_domain
+
+    @property
     def holds_mail(self):
         return self.state != "room" and not self.is_hidden
 

@@ -15,9 +15,10 @@ from answers_scene import DOMAIN, RELAY, SENDER
 
 PENDING = 75
 MORE = 2  # than is used, for the number of an override
+AMPLE = 1000
 
-# is_remedy: the answer that prints it is about the mail in question; number: for its placeholder, at that time
-Offer = collections.namedtuple("Offer", "words source is_remedy number")
+# is_remedy: the answer offers it for the mail in question
+Offer = collections.namedtuple("Offer", "words lowers source is_remedy")
 
 
 class Judge:
@@ -34,7 +35,9 @@ class Judge:
         self.waits = scene.try_mail(self.waits)
         if self.waits != self.setup.holds_mail:
             self.falsehoods = [f"{self.truth()}, " + (f"although `{stop.question}` exits {stop.status}" if stop else "against its limit")]
-        if self.setup.state == "paused" and (stop.status == 0) != self.waits:
+        if self.setup.pauses_a_domain_instead:
+            self.falsehoods += [f"`{stop.question}` does not name the relay"] * (RELAY not in stop.text)
+        elif self.setup.state == "paused" and (stop.status == 0) != self.waits:
             self.falsehoods.append(f"{self.truth()}, but `{stop.question}` exits {stop.status}")
 
         self.ask_to_explain()
@@ -58,7 +61,7 @@ class Judge:
         """If the command is refused, the operator types the one that the refusal offers."""
         answer = self.scene.enter_state()
         if answer and answer.status not in (0, PENDING):
-            for words in reading.commands(answer.errors)[:1]:
+            for words, _ in reading.commands(answer.errors)[:1]:
                 answer = self.scene.change(shlex.join(reading.with_number(words, 0)))
         if answer:
             self.collect(answer.text, f"`{answer.question}`", is_remedy=True)
@@ -73,10 +76,16 @@ class Judge:
         return "the mail waits" if self.waits else "the mail leaves"
 
     def collect(self, text, source, is_remedy):
-        for words in reading.commands(text):
-            known = self.offers.get(reading.essence(words))
-            if not known or is_remedy > known.is_remedy:
-                self.offers[reading.essence(words)] = Offer(words, source, is_remedy, self.scene.used() + MORE)
+        """Of the limits that an answer offers to set, the first must be the one that matters. Return the remedies."""
+        commands = reading.commands(text)
+        sets = [[one for one in commands if "set" in one.words and one.lowers == lowers] for lowers in (False, True)]
+        offers = [Offer(*command, source, is_remedy and ("set" not in command.words or command == sets[command.lowers][0]))
+                  for command in commands]
+        for offer in offers:
+            known = self.offers.get(reading.essence(offer.words))
+            if not known or offer.is_remedy > known.is_remedy:
+                self.offers[reading.essence(offer.words)] = offer
+        return [offer for offer in offers if offer.is_remedy and reading.is_change(offer.words) and not offer.lowers]
 
     def ask(self, line):
         answer = self.scene.ask(line)
@@ -93,7 +102,7 @@ class Judge:
     def questions(self):
         """By its name, with all that is known of it, and for a sender in the manual's way."""
         names = [self.scene.name(), self.all_names(), *[f"--sender {SENDER}"] * (self.setup.kind == "sender")]
-        return [f"slotshare explain {name}" for name in names]
+        return [f"slotshare explain {name}" for name in ([DOMAIN, *names[1:]] if self.setup.pauses_a_domain_instead else names)]
 
     def all_names(self):
         return f"--sender {SENDER} --address {self.scene.address} {DOMAIN}"
@@ -122,7 +131,7 @@ class Judge:
     def status_is_true(self):
         """Its table has the mail that is queued under a limit, and it announces a pause if that holds the mail."""
         text = self.ask("slotshare status").text
-        if not self.waits and (shout := reading.SHOUTS.search(text)):
+        if not self.waits and not self.setup.pauses_a_domain_instead and (shout := reading.SHOUTS.search(text)):
             yield f"{self.truth()}, but `slotshare status` says: {reading.first_line(text[shout.start():])}"
         if self.waits and self.setup.state == "paused" and not reading.says_waits(reading.first_line(text)):
             yield f"the mail is paused, but `slotshare status` begins with: {reading.first_line(text)}"
@@ -184,11 +193,10 @@ class Judge:
             if reading.FINDS_NOTHING.search(view.headline):
                 yield f"{view.question} leads to: {view.headline}"
                 continue
-            commands = self.take_commands(page, view, is_remedy=address == row)
+            remedies += self.take_commands(page, view, is_remedy=address == row)
             if address == row:
-                remedies += commands
                 yield from self.denial(view)
-        if self.waits and not any(map(reading.is_change, remedies)):
+        if self.waits and not remedies:
             yield "the mail waits, but neither the page nor its row has a command that ends that"
 
     def search_is_true(self, page, name):
@@ -210,8 +218,7 @@ class Judge:
 
     def take_commands(self, page, view, is_remedy):
         text = "\n".join(page.commands_with(self.scene.used() + MORE))
-        self.collect(text, view.question, is_remedy)
-        return reading.commands(text)
+        return self.collect(text, view.question, is_remedy)
 
     # The commands that the answers print
 
@@ -229,39 +236,57 @@ class Judge:
                 self.falsehoods.append(f"{offer.source} offers `{line}`, which exits {answer.status}: {answer.errors.strip()}")
 
     def follow_changes(self):
-        """A remedy is typed in the state in which it was printed. Commands for other limits only have to be accepted."""
-        changes = sorted((offer for offer in self.offers.values() if reading.is_change(offer.words)), key=lambda offer: not offer.is_remedy)
-        for index, offer in enumerate(changes):
+        """A command whose effect is looked at is typed in the state in which it was printed. Others only have to be accepted."""
+        changes = [offer for offer in self.offers.values() if reading.is_change(offer.words)]
+        effective = [offer for offer in changes if self.ends_wait(offer) or self.sets_limit(offer)]
+        for index, offer in enumerate(effective):
             if index > 0:
-                self.scene.undo()
-            if index > 0 and offer.is_remedy:
                 self.restore()
             found = list(self.change_does_what_it_says(offer))
             self.falsehoods += [f"{offer.source} offers {what}" for what in found]
+            self.scene.undo()
+        for offer in (offer for offer in changes if offer not in effective):
+            answer = self.type_in(offer, 0 if offer.lowers else AMPLE, until_committed=False)
+            self.falsehoods += [f"{offer.source} offers {what}" for what in self.refusal(answer)]
+            self.scene.undo()
+
+    def ends_wait(self, offer):
+        """No number ends a pause or a drain."""
+        if "set" in offer.words and (offer.lowers or self.setup.state in ("paused", "drained")):
+            return False
+        return offer.is_remedy and self.waits
+
+    def sets_limit(self, offer):
+        is_of_measure = "set" in offer.words and reading.option(offer.words, "--rate") == self.scene.measure.rate
+        return offer.is_remedy and is_of_measure and self.setup.is_counted and self.ends_wait(offer) == self.waits
 
     def restore(self):
         self.enter_state()
         if self.waits and not self.scene.try_mail(should_wait=True):
             raise Stuck("the limit does not hold mail again after `slotshare override clear --all`")
 
+    def type_in(self, offer, number, until_committed=True):
+        return self.scene.change(shlex.join(reading.with_number(offer.words, number)), until_committed)
+
+    @staticmethod
+    def refusal(answer):
+        return [f"`{answer.question}`, which exits {answer.status}: {answer.errors.strip()}"] * (answer.status not in (0, PENDING))
+
     def change_does_what_it_says(self, offer):
-        """It is accepted. One that is offered for mail that waits lets it leave. Then `explain` says so, or a new limit admits
-        that much and no more."""
-        scene, number = self.scene, self.scene.used() + MORE if offer.is_remedy else offer.number
-        sets = "set" in offer.words
-        ends_wait = offer.is_remedy and self.waits and not (sets and self.setup.state in ("paused", "drained"))
-        sets_limit = (offer.is_remedy and sets and ends_wait == self.waits and self.setup.is_counted
-                      and reading.option(offer.words, "--rate") == scene.measure.rate)
-        answer = scene.change(shlex.join(reading.with_number(offer.words, number)), until_committed=ends_wait or sets_limit)
-        if answer.status not in (0, PENDING):
-            yield f"`{answer.question}`, which exits {answer.status}: {answer.errors.strip()}"
-        elif ends_wait and not scene.mail_leaves(self.settle_s):
+        """One that is offered for mail that waits lets it leave. Then `explain` says so, or a new limit admits that much and no more."""
+        scene, number = self.scene, self.scene.used() + MORE
+        if offer.lowers:
+            number = min(number, scene.measure.most - 1)
+        answer = self.type_in(offer, number)
+        if refusal := self.refusal(answer):
+            yield from refusal
+        elif self.waits and not scene.mail_leaves(2 * self.settle_s):
             yield f"`{answer.question}`, after which the mail still waits"
-        elif ends_wait and not sets:
-            self.waits = False
-            self.ask_to_explain()
-            self.waits = True
-        elif sets_limit:
+        elif self.sets_limit(offer):
             scene.use(number)
             if not scene.try_mail(should_wait=True):
                 yield f"`{answer.question}`, after which more than {number} are admitted"
+        elif "set" not in offer.words:
+            self.waits = False
+            self.ask_to_explain()
+            self.waits = True

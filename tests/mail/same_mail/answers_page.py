@@ -14,7 +14,9 @@ View = collections.namedtuple("View", "question headline text links")
 VISIBLE = "const visible = selector => [...document.querySelectorAll(selector)].filter(each => each.checkVisibility());"
 LOOK = """[document.querySelector("h1").innerText, document.body.innerText,
   visible("a[href^='#']").map(link => [link.innerText, link.hash]).filter(([, hash]) => hash.includes("="))]"""
-COMMANDS = 'visible("code").map(code => code.innerText)'
+# Each with the words of its paragraph that lead up to it
+COMMANDS = """visible("code").map(code =>
+  (code.closest("p")?.innerText.split(code.innerText)[0] ?? "").split(/slotshare |\\n/).at(-1) + code.innerText)"""
 
 # The page asks the bridge several times for one view. It is complete when no request has been under way for a moment.
 COUNT_REQUESTS = """window.pending ??= (original => {

@@ -2,6 +2,7 @@
 """What an operator takes from an answer: whether mail waits, how much is used, and what to type. All that the drawn answers know of
 the wording is here."""
 
+import collections
 import re
 import shlex
 
@@ -12,9 +13,11 @@ COUNTS_WAITING = re.compile(r"\b[1-9]\d* messages?\b[^;:\n]*\bwaits?\b")
 FINDS_NOTHING = re.compile(r"\bis called\b|\bnot found\b|\bno such\b|\bno current\b|\bnothing is (known|counted)\b", re.I)
 CANNOT_APPLY = re.compile(r"(not|never) (appl|count|limit)|\bnothing\b", re.I)
 COMMAND = re.compile(r"""(?P<quote>['`])?\b(?P<command>slotshare\ (?:override\ +(?:set|clear)|resume|explain|sender)\b
-                         (?(quote)[^'`\n]*|[^;\n]*))""", re.X)
+                         (?(quote)[^'`]*|.*))""", re.X)
 NUMBER = re.compile(r"NUMBER|N|LIMIT|[1-9]\d*")
 OF_NO_EFFECT = ("--for", "--reason")  # on the mail of the next minutes
+
+Command = collections.namedtuple("Command", "words lowers")
 
 
 def first_line(text):
@@ -38,8 +41,9 @@ def figures(text, limit):
 
 
 def commands(text):
-    """Return the words of each command that an operator could paste."""
-    return [shlex.split(found["command"].rstrip(". ")) for found in COMMAND.finditer(text)]
+    """Return each command that an operator could paste, and whether its clause offers it only for a lower number."""
+    return [Command(shlex.split(found["command"].rstrip(". ")), "to lower" in clause[:found.start()].lower())
+            for clause in re.split("[;\n]", text) for found in COMMAND.finditer(clause)]
 
 
 def is_change(words):

@@ -32,7 +32,7 @@ class Reading(unittest.TestCase):
 
     def test_commands(self):
         text = "more: slotshare override set --host '*.example' NUMBER --for TIME; until 'slotshare resume', or\n  slotshare explain a.b\n"
-        self.assertEqual([" ".join(reading.with_number(words, 7)) for words in reading.commands(text)],
+        self.assertEqual([" ".join(reading.with_number(words, 7)) for words, _ in reading.commands(text)],
                          ["slotshare override set --host *.example 7 --for 1h", "slotshare resume", "slotshare explain a.b"])
 
 
