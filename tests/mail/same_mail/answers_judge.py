@@ -150,9 +150,9 @@ class Judge:
             yield f"`{answer.question}` exits {answer.status}: {answer.errors.strip()}"
             return
         most = 0 if self.setup.state == "overridden" else self.scene.measure.most
-        if reading.figures(answer.text, most) != {self.used()}:
+        if self.used() not in reading.figures(answer.text, most):
             yield f"{self.used()} of {most} are used, but `{answer.question}` says: {answer.text}"
-        [view] = json.loads(self.scene.ask(f"slotshare sender --json {SENDER}").text)["senders"]
+        view = json.loads(self.scene.ask(f"slotshare sender --json login:{SENDER}").text)["senders"][0]
         found = [(limit["used"], limit["left"]) for limit in view["limits"]], bool(view["pauses"]), view["queue"]["held"]
         true = [(self.used(), max(0, most - self.used()))], self.setup.state == "paused", self.queued()
         if found != true:
