@@ -116,24 +116,33 @@ static bool place_counter(struct page *page, const char *counter, bool is_in_use
     return true;
 }
 
-static int visit_counter_of_this_host(const struct slotshare_counter_stat *stat, void *arg) {
-    struct page *page = arg;
-    const struct snapshot *snapshot = page->snapshot;
+void page_note_counter(const struct slotshare_counter_stat *stat, void *noted) {
+    /* A sender's rate has neither a source address nor slots, and there can be very many. */
+    if (stat->seconds == 0 || !counter_is_of_sender(stat->name)) {
+        (void)json_array_append_new(
+            noted, json_pack("{s:o, s:I, s:i}", "name", text_to_json_string(stat->name), "index",
+                             (json_int_t)stat->index, "in_use", stat->in_use));
+    }
+}
 
-    if (!place_counter(page, stat->name, stat->in_use > 0) || page->is_overview) {
-        return 0;
+static void add_counter_of_this_host(struct page *page, const struct snapshot *snapshot,
+                                     const json_t *noted) {
+    const char *counter = field_text(noted, "name");
+    const int64_t index = field_number(noted, "index");
+
+    if (!place_counter(page, counter, field_number(noted, "in_use") > 0) || page->is_overview) {
+        return;
     }
 
     json_t *programs = json_object();
     for (size_t i = 0; i < snapshot->slots; i++) {
-        if (snapshot->slot[i].stat.counter == stat->index) {
+        if (snapshot->slot[i].stat.counter == index) {
             json_t *name = text_to_json_string(snapshot->slot[i].command);
             add_to_number(programs, json_string_value(name), 1);
             json_decref(name);
         }
     }
-    set(page->programs, stat->name, programs);
-    return 0;
+    set(page->programs, counter, programs);
 }
 
 static void visit_counter_of_member(const char *counter, int in_use, void *arg) {
@@ -254,8 +263,8 @@ static void add_holds(struct page *page) {
     json_decref(overrides);
 }
 
-struct page *page_begin(const struct snapshot *snapshot, json_t *status, const char *counter,
-                        const char *find) {
+struct page *page_begin(const struct snapshot *snapshot, const json_t *noted, json_t *status,
+                        const char *counter, const char *find) {
     struct page *page = calloc(1, sizeof *page);
     if (page == NULL) {
         json_decref(status);
@@ -277,7 +286,9 @@ struct page *page_begin(const struct snapshot *snapshot, json_t *status, const c
     }
     add_rows_with_mail(page);
     add_holds(page);
-    (void)slotshare_stat_counters(snapshot->handle, visit_counter_of_this_host, page);
+    for (size_t i = 0; i < json_array_size(noted); i++) {
+        add_counter_of_this_host(page, snapshot, json_array_get(noted, i));
+    }
     page->snapshot = NULL;
     return page;
 }

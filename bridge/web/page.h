@@ -13,15 +13,19 @@
 
 struct page;
 
+/** Note a counter in a JSON array, as snapshot_choice.visit. */
+void page_note_counter(const struct slotshare_counter_stat *stat, void *noted);
+
 /**
  * On any thread: collect what this host knows. With two empty texts, the page is the overview.
+ * @param noted    the array of page_note_counter(), from the reading of this snapshot
  * @param status   as /status.json; the page becomes its owner
  * @param counter  a row or counter to open
  * @param find     a domain, or a part of a receiver's name
  * @return NULL: out of memory
  */
-struct page *page_begin(const struct snapshot *snapshot, json_t *status, const char *counter,
-                        const char *find);
+struct page *page_begin(const struct snapshot *snapshot, const json_t *noted, json_t *status,
+                        const char *counter, const char *find);
 
 /** On the main loop: complete the page. @return a new reference to the answer */
 json_t *page_finish(struct page *page, const struct segment_reader *segment,

@@ -41,10 +41,10 @@ function holdersOf(limit, {cluster, segment}) {
 
 function commandsOf({commands: {raise, lower, end}, section}) {
   const offer = (words, {command, wide}) => note(words, wide && `, for all that ${section} counts`, ": ", copyable(command));
-  const isOne = raise?.command === lower?.command;
+  const isOne = !lower || raise?.command === lower.command;
   return [end && offer("To return to the limit of the file", {command: end}),
     raise ? offer(isOne ? "To change it" : "To raise it", raise) : note("Only its file can raise it."),
-    lower && !isOne && offer("To lower it", lower)];
+    !isOne && offer("To lower it", lower)];
 }
 
 function limitCard(limit, status) {

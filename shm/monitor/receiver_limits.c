@@ -102,6 +102,12 @@ static void add_limit(json_t *list, const struct segment_reader *segment, const 
         "line", (int)detail.line,
         "commands", limit_commands_json(&subject, SLOTSHARE_REFUSAL_NONE, LIMIT_COMMAND_NUMBER, "1h"));
     /* clang-format on */
+
+    /* The command that lowers one counter of a [limit] refuses a higher number. */
+    json_t *commands = json_object_get(entry, "commands");
+    if (detail.section.limit[0] != '\0' && json_object_get(commands, "raise") != NULL) {
+        (void)json_object_del(commands, "lower");
+    }
     row_limits_insert(list, entry);
     json_decref(entry);
 }

@@ -260,9 +260,8 @@ class OnASingleHost(Case):
         for name, title, words, to, neighbour, wide in (
                 ("domain:a.example", "a.example", "To change it", 40, "domain:b.example", False),
                 ("host:*.example.net", r"\*.example.net", "To change it", 3, "domain:b.example", False),
-                (part, "a.example.org", "To lower it", 2, other, False),
                 (f"binding:{DISGUISED}", "binding “x\ufffdgnp.exe”", "To change it", 4, "domain:b.example", False),
-                (other, "b.example.org", "To raise it", 30, "limit:each,host:c.example.org", True)):
+                (part, "a.example.org", "To change it", 30, other, True)):
             with self.subTest(name=name, to=to):
                 before = limit_of(neighbour)
                 self.go(name, f"[Mm]ail (to|under) {title} ")

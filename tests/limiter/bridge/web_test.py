@@ -163,6 +163,10 @@ class Web(unittest.TestCase):
         found = json.loads(self.get("/page.json?find=C.exa")[2])["rows"]
         self.assertEqual([row["name"] for row in found if row["role"] == "matches"], ["host:c.example"])
         self.assertEqual(self.get("/page.json?find=" + "x" * 999)[0], 400)
+        for odd in ("%ff", ",", "domain:%ff", "limit:,sender:", "address:,", "limit:pause:to:", "-a.b", "*.a", "a." * 120):
+            for query in ("page.json?find=", "page.json?counter="):
+                status, _, text = self.get(f"/{query}{odd}")
+                self.assertEqual((status, json.loads(text)["verdict"]["level"]), (200, ""), odd)
         # What the limits did in the last hours: at the second reading of the bridge, five seconds later.
         def today():
             found = {c["name"]: c for c in json.loads(self.get("/history.json")[2])["counters"]}
