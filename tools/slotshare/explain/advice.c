@@ -58,6 +58,11 @@ static bool connections_deliver_nothing(const struct findings *facts,
            field_number(row, "sent_per_minute") == 0;
 }
 
+static void write_command_to_see_status(FILE *line, const struct findings *facts) {
+    fputs("\nwhy:\tslotshare status", line);
+    explain_write_segment_options(line, facts);
+}
+
 static void write_command_to_raise(FILE *line, const struct findings *facts,
                                    const struct slotshare_limit *limit) {
     const struct limit_subject subject = explain_subject_of(facts, limit);
@@ -67,6 +72,10 @@ static void write_command_to_raise(FILE *line, const struct findings *facts,
 
     if (reach == LIMIT_REACH_NONE) {
         fprintf(line, "\nset at %s", limit->source);
+        return;
+    }
+    if (rest_of_quota_is_set_aside(explain_quota_breakdown_of(facts, limit))) {
+        write_command_to_see_status(line, facts);
         return;
     }
 
@@ -104,11 +113,6 @@ static void write_command_to_end(FILE *line, const struct findings *facts,
     }
     fputs("\nend that:\t", line);
     (void)limit_command_write_end(line, &subject, explain_refusal_of(facts, limit));
-}
-
-static void write_command_to_see_status(FILE *line, const struct findings *facts) {
-    fputs("\nwhy:\tslotshare status", line);
-    explain_write_segment_options(line, facts);
 }
 
 void explain_write_remedy(FILE *line, const struct findings *facts) {
@@ -151,8 +155,6 @@ void explain_write_remedy(FILE *line, const struct findings *facts) {
         }
     } else if (connections_deliver_nothing(facts, limit)) {
         fputs("\nthese connections deliver no mail: check the receiver in the mail log", line);
-    } else if (rest_of_quota_is_set_aside(quota)) {
-        write_command_to_see_status(line, facts);
     } else {
         write_command_to_raise(line, facts, limit);
     }

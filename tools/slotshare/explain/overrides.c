@@ -65,7 +65,10 @@ const json_t *explain_next_override_of_limit(const struct findings *facts,
     /* Pass over the list twice, so that those of the counter come before those of its section. */
     while (*cursor < 2 * count) {
         const bool is_first_pass = *cursor < count;
-        const json_t *override = json_array_get(overrides, (*cursor)++ % count);
+        const json_t *override =
+            json_array_get(overrides, is_first_pass ? *cursor : *cursor - count);
+        (*cursor)++;
+
         const char *counter = field_text(override, "counter");
         const bool is_of_section =
             *counter == '\0' && (field_equals(override, "of", own_section.text) ||
