@@ -138,6 +138,20 @@ class LocalUsers(unittest.TestCase):
             self.sends(second, number, 10)
             self.assertFalse(self.leaves(first, number))
 
+    def test_a_boot_prefers_the_usage_of_the_name_to_that_of_the_number(self):
+        first = self.begin(users=({}, {}, {}))[0]
+        for recipients, reboots in (10, False), (QUOTA - 20, True):  # the number's counter stays, and is stored first
+            self.sends(first, 1000, recipients)
+            for node in self.nodes:
+                node.kill(signal.SIGTERM)
+                set_users(node, {"web1": 1000})
+                if reboots:
+                    node.reboot()
+            self.start()
+
+        self.sends(first, 1000, 5)
+        self.assertFalse(self.leaves(first, 1000, 10))
+
 
 if __name__ == "__main__":
     unittest.main()
