@@ -10,9 +10,12 @@
 enum { USER_MAX = 64, DOMAIN_MAX = 255, ADDRESS_BYTES = 1024 };
 
 /* Remove the quotes and backslashes of a quoted user, as in "bob"@a.example. Postfix stores an
- * address without them, and other mail servers as the client has written it.
+ * address without them, and other mail servers as the client has written it. A long user is cut,
+ * so that the domain fits.
  * @return `buffer`, or `address` if that is not quoted */
 static const char *unquote(const char *address, char buffer[ADDRESS_BYTES]) {
+    enum { USER_ROOM = ADDRESS_BYTES - sizeof "@" - DOMAIN_MAX };
+    const char *at = strrchr(address, '@');
     size_t length = 0;
     if (strchr(address, '"') == NULL) {
         return address;
@@ -25,7 +28,9 @@ static const char *unquote(const char *address, char buffer[ADDRESS_BYTES]) {
         if (*next == '\\' && next[1] != '\0') {
             next++;
         }
-        buffer[length++] = *next;
+        if (length < USER_ROOM || at == NULL || next >= at) {
+            buffer[length++] = *next;
+        }
     }
     buffer[length] = '\0';
     return buffer;

@@ -2,9 +2,11 @@
 # SPDX-License-Identifier: MIT
 """What slotshare-socket does about the pause of an address."""
 import os
+import shutil
 import socket
 import unittest
 
+from kit.paths import SOURCE
 from kit.support import BUILD, CONFIG, PATIENCE, SLOTSHARE, Case, eventually
 from test_socket_exim import request
 
@@ -36,6 +38,21 @@ class Pauses(Case):
         self.assertRegex(self.ask("paused sender=shop from=Bob+1@shop.example."), r"^yes 3\d{6} sender=from:bob@shop.example$")
         self.assertRegex(self.ask("paused sender=bob@shop.example from=ann@shop.example"), r"^yes 3\d{6}$")
         self.assertEqual(self.ask("paused sender=shop from=ann@shop.example"), "no")
+
+    def test_a_long_address_is_held(self):
+        self.pause("--from", "bob@shop.example")
+        for user in "bob+" + 3000 * "x", '"bob+' + 3000 * "x" + '"':
+            self.assertRegex(self.ask(f"paused from={user}@shop.example"), "^yes")
+            self.assertEqual(self.ask(f"paused from={user}@other.example"), "no")
+
+    @unittest.skipUnless(shutil.which("node"), "node is not installed")
+    def test_a_long_address_is_held_in_node(self):
+        self.pause("--from", "bob@shop.example")
+        script = """const [module, path, from] = process.argv.slice(1), slots = new (require(module).Slots)(path);
+                    slots.paused({ from }).then((pause) => { console.log(pause?.sender); slots.close(); })"""
+        for domain, name in ("shop.example", "from:bob@shop.example"), ("other.example", "undefined"):
+            self.assertEqual(self.call("node", "-e", script, f"{SOURCE}/tools/adapters/node/slotshare.js", self.path("run/socket"),
+                                       f"bob+{5000 * 'x'}@{domain}")[1], name + "\n")
 
     def test_a_pause_of_just_that_sender_holds_no_login(self):
         self.pause("--from", "from:bob@shop.example")

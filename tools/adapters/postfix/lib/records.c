@@ -75,6 +75,15 @@ bool records_read_next(struct reader *in) {
     return true;
 }
 
+void records_copy_address(const struct reader *in, char out[TEXT_MAX + 1]) {
+    enum { END_BYTES = 256 }; /* "@" and the longest domain */
+
+    memcpy(out, in->text, sizeof in->text);
+    if (strlen(out) == TEXT_MAX) {
+        (void)!pread(in->fd, out + TEXT_MAX - END_BYTES, END_BYTES, in->next - END_BYTES);
+    }
+}
+
 void records_read_header_line(struct reader *in) {
     bool is_within_line = in->type == RECORD_PART_OF_LINE;
     while (records_read_next(in) && in->type != RECORD_AFTER_MESSAGE) {
