@@ -2,6 +2,8 @@
 # SPDX-License-Identifier: MIT
 # Labels: unsanitized
 """slotshare init, join and enroll, with real bridges on loopback."""
+import contextlib
+import io
 import json
 import os
 import random
@@ -20,7 +22,7 @@ from kit.enrolled import DAY, PUBLISHER, Case
 from kit.paths import COMMAND_MODULES, import_product_from
 
 import_product_from(COMMAND_MODULES)
-from enrollment import base, certificates, config, enroll, protocol  # noqa: E402
+from enrollment import base, certificates, config, enroll, join, protocol  # noqa: E402
 from enrollment.host import Host, files_of  # noqa: E402
 
 
@@ -369,6 +371,18 @@ class Parsers(unittest.TestCase):
                     parser("".join(letters))
                 except base.Failure:
                     pass
+
+
+class Drain(unittest.TestCase):
+    def test_join_accepts_what_the_check_of_exim_accepts(self):
+        host = mock.Mock(path="usual", files=lambda: {"": ""})
+        host.drain_for_exim = lambda: Host.drain_for_exim(host)
+        for drain, answer, warning in ((599, (0, "600 900"), "needs at least 600"), (600, (0, "600 900"), "^$"),
+                                       (30, (69, "no adapters"), "^$")):
+            with (mock.patch.multiple("enrollment.host", CONFIGS=["usual"], call=mock.Mock(return_value=answer)),
+                  contextlib.redirect_stderr(io.StringIO()) as errors):
+                join.warn_of_shorter_drain(host, {"files": {"": f"[cluster]\ndrain = {drain}\n"}})
+            self.assertRegex(errors.getvalue(), warning)
 
 
 if __name__ == "__main__":

@@ -276,10 +276,13 @@ class Host:
 
     # ---- services ----
 
-    def drain_for_exim(self) -> int:
-        """Return the timer that this host's Exim needs; 0: it is not under these limits, or the adapters are not installed."""
-        status, text = call(BIN / "slotshare", "exim", "__drain") if self.path in CONFIGS else (0, "0")
-        return int(text) if status == 0 else 0
+    def drain_for_exim(self) -> tuple[int, int]:
+        """Return the least timer that this host's Exim needs, and the one to choose.
+
+        0: it is not under these limits, or the adapters are not installed."""
+        status, text = call(BIN / "slotshare", "exim", "__drain") if self.path in CONFIGS else (0, "0 0")
+        least, chosen = map(int, text.split()) if status == 0 else (0, 0)
+        return least, chosen
 
     def has_units(self) -> bool:
         return self.path in CONFIGS and Path("/run/systemd/system").is_dir()

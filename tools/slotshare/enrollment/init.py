@@ -84,7 +84,7 @@ def found(host: Host, port: int, enroll_port: int, days: int) -> None:
         raise Failure(REFUSED, f"{host.key} is there already. Move it away, or write [cluster] yourself to use it")
     replicate = config.get(host.files(), "cluster", "replicate") or "outbound_domains"
     settings = {"replicate": replicate, f"member {name}": protocol.bridge_url(address, port)}
-    drain = 0 if config.get(host.files(), "cluster", "drain") else host.drain_for_exim()
+    drain = 0 if config.get(host.files(), "cluster", "drain") else host.drain_for_exim()[1]
     if drain:
         settings["drain"] = str(drain)
     files = host.as_member(config.put(host.files(), "cluster", settings), name)

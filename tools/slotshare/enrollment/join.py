@@ -82,9 +82,9 @@ def warn_of_shorter_drain(host: Host, answer: Message) -> None:
     if theirs < own:
         print(f"warning: drain = {own:g} in {host.path} becomes the cluster's {theirs:g}, so a connection that lasts longer can "
               "exceed a limit. See \"Changing the timers\" in the manual", file=sys.stderr)
-    elif not own and theirs < (needed := host.drain_for_exim()):
-        print(f"warning: the cluster has drain = {theirs:g}, but this host's Exim needs {needed}, or a slow delivery can exceed a "
-              "limit. See \"Changing the timers\" in the manual", file=sys.stderr)
+    elif not own and theirs < (needed := host.drain_for_exim()[0]):
+        print(f"warning: the cluster has drain = {theirs:g}, but this host's Exim needs at least {needed}, or a slow delivery can "
+              "exceed a limit. See \"Changing the timers\" in the manual", file=sys.stderr)
 
 
 def open_port(host: Host, address: str, port: int) -> contextlib.AbstractContextManager[socket.socket | None]:
