@@ -115,9 +115,9 @@ void postfix_health_add_problems(bool lacks_segment, struct problem_list *out) {
     }
 }
 
-/* `__follow` prints a JSON array of lines for the operator. */
-static void let_mail_server_follow(const char *server) {
-    json_t *lines = subprocess_ask_own_command(server, "__follow");
+/* Run a subcommand that prints a JSON array of lines for the operator, and show them. */
+static void print_lines_of(const char *server, const char *subcommand) {
+    json_t *lines = subprocess_ask_own_command(server, subcommand);
     size_t i;
     json_t *line;
 
@@ -135,9 +135,15 @@ void mail_servers_follow_limits(const char *directory) {
     }
 
     if (has_postfix()) {
-        let_mail_server_follow("postfix");
+        print_lines_of("postfix", "__follow");
     }
     if (has_exim()) {
-        let_mail_server_follow("exim");
+        print_lines_of("exim", "__follow");
+    }
+}
+
+void postfix_warn_of_lost_logins(const char *directory) {
+    if (is_usual_directory(directory) && has_postfix()) {
+        print_lines_of("postfix", "__lost_logins");
     }
 }

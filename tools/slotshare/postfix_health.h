@@ -14,3 +14,7 @@ void postfix_health_add_problems(bool lacks_segment, struct problem_list *out);
  * whole, and print what has changed, or what the operator must set.
  * @param directory  of the segment; NULL or "": the usual one */
 void mail_servers_follow_limits(const char *directory);
+
+/** For the stop of a sender: warn that it misses mail which has lost its login or local user within
+ * Postfix. @param directory  as above */
+void postfix_warn_of_lost_logins(const char *directory);
