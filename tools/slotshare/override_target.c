@@ -23,6 +23,8 @@
 #include "conf/base/name.h"
 #include "conf/base/parser.h"
 #include "conf/base/sender.h"
+#include "shm/monitor/bridge_reply.h"
+#include "shm/monitor/sender_view.h"
 #include "shm/monitor/suggested_command.h"
 #include "tools/slotshare/bridge_client.h"
 #include "tools/slotshare/config_file.h"
@@ -298,6 +300,42 @@ static bool file_names_binding(const struct conf *conf, const char *binding) {
     return false;
 }
 
+/* Return whether `slotshare sender` knows mail of this sender, on any member. */
+static bool cluster_knows_sender(const struct bridge_client *client, const char *sender) {
+    const struct sender_source source = {client->name, client->directory};
+    char error[128];
+    bool is_seen = false;
+    size_t i;
+    const json_t *found;
+
+    json_t *view = sender_view_json(&source, sender, error, sizeof error);
+    json_array_foreach(json_object_get(view, "senders"), i, found) {
+        is_seen |= field_is_true(found, "seen");
+    }
+    json_decref(view);
+    return is_seen;
+}
+
+static void warn_of_unknown_sender(const struct bridge_client *client, const char *sender) {
+    if (client->is_single_host || !cluster_knows_sender(client, sender)) {
+        print_line(stderr,
+                   "warning: no mail of a sender \"%s\" is known to count now. 'slotshare sender' "
+                   "lists the senders",
+                   sender);
+    }
+}
+
+static void warn_of_unknown_binding(const struct bridge_client *client, const char *binding) {
+    struct conf *conf = config_read_in_force(client);
+    if (conf != NULL && !file_names_binding(conf, binding)) {
+        print_line(stderr,
+                   "warning: no mail has been counted here for a binding \"%s\". 'shmstat --idle' "
+                   "lists those that have",
+                   binding);
+    }
+    conf_free(conf);
+}
+
 void override_warn_of_unknown_name(const struct bridge_client *client, const char *identity) {
     /* An identity is "BINDING,SENDER". Here it has only one of the two. */
     const bool is_sender = *identity == ',';
@@ -310,25 +348,12 @@ void override_warn_of_unknown_name(const struct bridge_client *client, const cha
     }
     segment_reader_close(&source);
 
-    struct conf *conf = NULL;
-    if (search.has_any_binding && !search.found && !is_sender) {
-        conf = config_read_in_force(client);
+    if (search.found) {
+        return;
     }
-
-    bool is_unknown;
     if (is_sender) {
-        is_unknown = !search.found;
-    } else {
-        is_unknown = conf != NULL && !file_names_binding(conf, identity);
+        warn_of_unknown_sender(client, identity + 1);
+    } else if (search.has_any_binding) {
+        warn_of_unknown_binding(client, identity);
     }
-
-    if (is_unknown) {
-        const char *kind = is_sender ? "sender" : "binding";
-        const char *name = is_sender ? identity + 1 : identity;
-        print_line(stderr,
-                   "warning: no mail has been counted here for a %s \"%s\". 'shmstat --idle' "
-                   "lists those that have",
-                   kind, name);
-    }
-    conf_free(conf);
 }

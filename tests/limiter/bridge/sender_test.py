@@ -199,6 +199,15 @@ class ThreeHosts(Case):
             send(second, "bob", 88)
             self.check_raise(first, second)
 
+    def test_an_override_knows_the_senders_of_other_hosts(self):
+        with hosts(3) as (first, second, third):
+            for node, name in (first, "bob"), (third, "eve"):  # at least one is not the coordinator
+                send(second, name, 88)
+                wait_for("the usage", lambda node=node, name=name: (name, 88, "mta2") in listed(answer(node)["senders"]))
+                for typed, warns in (name, False), (f"{name}-typo", True):
+                    status, _, errors = node.ask("override", "set", "0", "--sender", typed, "--for", "1h")
+                    self.assertEqual((status, "warning: no mail" in errors), (0, warns), errors)
+
     def test_the_queue_and_the_alarm(self):
         with hosts(3) as (first, second, third):
             send(second, "uid:0", 1)
