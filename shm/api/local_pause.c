@@ -30,8 +30,7 @@ void local_pause_read(const struct segment *segment, struct conf_changes *out) {
     if (ceiling.size == 0 || summary.clustered || !segment_is_clustered(segment)) {
         return;
     }
-    if (conf_changes_parse(summary.changes, strnlen(summary.changes, CONF_CHANGES_TEXT), out) !=
-        0) {
+    if (ruleset_read_changes(&ceiling, out) != 0) {
         return;
     }
 

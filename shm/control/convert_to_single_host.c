@@ -40,13 +40,11 @@ static bool put_active_overrides(struct conf_changes *changes, uint64_t now, str
 /* Give the configuration the overrides that are in force in the cluster's rule set.
  * @return false: they are damaged, or there is no memory */
 static bool copy_active_overrides_to_config(const struct ruleset *rules, struct conf *conf) {
-    const char *changes_text = ruleset_summary(rules).changes;
     const uint64_t now = (uint64_t)time(NULL);
     struct conf_changes changes = {0};
 
     const bool is_copied =
-        conf_changes_parse(changes_text, strnlen(changes_text, CONF_CHANGES_TEXT), &changes) == 0 &&
-        put_active_overrides(&changes, now, conf);
+        ruleset_read_changes(rules, &changes) == 0 && put_active_overrides(&changes, now, conf);
     conf_changes_free(&changes);
 
     return is_copied && conf_changes_apply(conf) == 0;

@@ -243,9 +243,7 @@ static void answer_audit_log_query(struct daemon *daemon, const json_t *request,
  * disk. */
 static void answer_sign(struct daemon *daemon, const json_t *request, json_t *reply) {
     (void)reply;
-    if (daemon->serving) {
-        daemon_pauses_store(daemon);
-    }
+    daemon_pauses_store(daemon);
     daemon_audit_record_change_author(daemon,
                                       &(struct attribution){.kind = field_text(request, "kind"),
                                                             .of = field_text(request, "of"),

@@ -16,8 +16,7 @@
 /* Read the overrides of sections, and the drain. @return false: they are not known */
 static bool read_changes_from_segment(const struct daemon *daemon, struct conf_changes *out) {
     const struct ruleset rules = control_rules(daemon->control);
-    const char *text = ruleset_summary(&rules).changes;
-    return conf_changes_parse(text, strnlen(text, CONF_CHANGES_TEXT), out) == 0;
+    return ruleset_read_changes(&rules, out) == 0;
 }
 
 static void audit_override_set(struct daemon *daemon, const struct conf_override *override) {

@@ -77,8 +77,7 @@ int slotshare_changes(slotshare *handle, char *out, size_t size) {
     }
 
     struct ruleset rules = segment_rules(&handle->segment, NULL);
-    const char *stored = ruleset_summary(&rules).changes;
-    if (conf_changes_parse(stored, strnlen(stored, CONF_CHANGES_TEXT), &changes) != 0) {
+    if (ruleset_read_changes(&rules, &changes) != 0) {
         return SLOTSHARE_EDAMAGED;
     }
 
