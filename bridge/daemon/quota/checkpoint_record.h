@@ -10,7 +10,7 @@
  *     changes         no        if `log` is open       no              after the dirty counters
  *     a slice         no        no                     yes             no
  *
- * The plain file at the end may still advance if checkpoint_keeps_advances_at_exit().
+ * The plain file at the end may still advance if `checkpoint.keeps_advances`.
  */
 struct record {
     struct daemon *daemon;

@@ -173,13 +173,17 @@ void checkpoint_write_final(struct daemon *daemon) {
     /* Now that the checkpoint is closed, this ends the allowance. */
     checkpoint_allow_use_of_unstored_quotas(daemon);
 
+    /* An advance counts as sent if the host boots next, which costs little under a short window. */
+    enum { SHORT_WINDOW_S = 900 };
     const bool is_shutdown = host_shuts_down();
-    checkpoint->is_single_stop = !daemon->conf->clustered && !is_shutdown;
+    checkpoint->keeps_advances =
+        !daemon->conf->clustered && !is_shutdown && checkpoint->longest_window <= SHORT_WINDOW_S;
+
     struct closing closing = {
         .control = daemon->control,
         .workers_go_on = !is_shutdown && !no_worker_runs(daemon),
     };
-    if (!checkpoint_keeps_advances_at_exit(checkpoint)) {
+    if (!checkpoint->keeps_advances) {
         control_each_quota(daemon->control, reduce_advance_at_exit, &closing);
     }
 
