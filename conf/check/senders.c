@@ -82,7 +82,7 @@ const char *sender_find_mistake(const char *sender) {
     if (has_prefix(sender, SENDER_PREFIX)) {
         return "matches no mail: leave out \"" SENDER_PREFIX "\"";
     }
-    if (has_prefix(sender, "from:") && (!has_domain || strpbrk(sender, "+=") != NULL)) {
+    if (has_prefix(sender, ENVELOPE_PREFIX) && (!has_domain || strpbrk(sender, "+=") != NULL)) {
         return "matches no mail: write from:USER@DOMAIN, and end USER before its first + or =";
     }
 

@@ -18,6 +18,7 @@
 #include <string.h>
 
 #include "base/macros.h"
+#include "conf/base/sender.h"
 #include "tools/adapters/socket/base/backlog.h"
 
 /* The forms of Exim's message IDs, until 4.96 and since. */
@@ -312,7 +313,7 @@ static bool has_room(struct service *service, const struct candidate *candidate,
 /* Did the client's own message come from a local program, or from Exim itself? */
 static bool is_local_mail(const struct facts *facts) {
     const char *sender = empty_if_null(facts->request.sender);
-    return sender[0] == '\0' || strncmp(sender, "uid:", strlen("uid:")) == 0;
+    return sender[0] == '\0' || strncmp(sender, USER_PREFIX, strlen(USER_PREFIX)) == 0;
 }
 
 /* Does the client deliver for Exim's daemon, or for a queue run? starts.h says why that matters. */
