@@ -1,16 +1,16 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * slotshare __sections FILE: list as JSON which mail each limit selects, and how it counts that
- * mail. This is private to limit_gaps.py, which compares the list with the mail that a server
- * can have.
+ * mail. This is private to the scripts that set up mail servers. limit_gaps.py compares the list
+ * with the mail that a server can have.
  *
  * The output is one object: "sections" has an entry for each limit (see describe_limit()),
  * "first" has the names that have priority by [defaults], "source_names" has the names that
  * source_address assigns to addresses, "is_cluster" says whether the file has a [cluster], and
  * "drain_s" is its timer. "per_sender" has a flag for each section.
  *
- * During an upgrade, a script of the previous release can read this, and it fails at an unknown
- * field of a section. So a new fact goes beside the sections, as "per_sender" does.
+ * Upgrade from 0.10.0: its script can read this, and fails at an unknown field of a section. So
+ * "per_sender" is beside the sections.
  */
 #include <sysexits.h>
 
