@@ -1,10 +1,11 @@
 /* SPDX-License-Identifier: MIT */
 /* Warn when the login of a message is unknown, so that limits for senders miss that message.
  *
- * Behind a content filter, the shim in smtp(8) reads the login from the message's Received
- * header. If it cannot, its request "job" names the cause as an enum loss. This file turns that
- * cause into a warning with a remedy, which lasts for an hour. A pause can begin within that hour,
- * so a loss is also remembered while no limit depends on senders. */
+ * Behind a content filter, the shim in smtp(8) finds the login by the message's Received header:
+ * in login_notes.h, unless the header itself names it. If it cannot, its request "job" names the
+ * cause as an enum loss. This file turns that cause into a warning with a remedy, which lasts for
+ * an hour. A pause can begin within that hour, so a loss is also remembered while no limit depends
+ * on senders. */
 #include "tools/adapters/postfix/watcher/deliveries/logins.h"
 
 #include <stdio.h>
