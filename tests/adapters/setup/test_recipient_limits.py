@@ -13,6 +13,7 @@ from test_mailservers import CONFIGURATION, load
 import_product_from(COMMAND_MODULES)
 import exim_batches  # noqa: E402
 import haraka_gaps  # noqa: E402
+import queued_mail  # noqa: E402
 import recipient_limits  # noqa: E402
 from recipient_limits import RecipientLimits  # noqa: E402
 
@@ -37,6 +38,11 @@ class RecipientLimitsTest(Case):
         with unittest.mock.patch.dict(os.environ, SLOTSHARE_DIR=self.folder):
             self.assertEqual(recipient_limits.load(), RecipientLimits(for_all=[14], for_senders=[5]))
             self.assertEqual(recipient_limits.load(draft), RecipientLimits(for_all=[30], for_senders=[5]))
+
+    def test_a_pushed_limit_needs_senders_although_the_file_has_none(self):
+        self.make_segment(LIMITS)
+        with unittest.mock.patch.dict(os.environ, SLOTSHARE_DIR=self.folder):
+            self.assertTrue(queued_mail.needs_senders(self.config(CONFIG)))
 
     def test_postfix_gets_neither_one_recipient_nor_the_limit_of_a_sender(self):
         command = load("postfix")

@@ -117,6 +117,12 @@ def wait_for(condition: Callable[[], object], seconds: float = 30) -> None:
         time.sleep(0.1)
 
 
+def enforced_limits(config: str = "") -> list[dict[str, Any]]:
+    """Read a file, or else the limits in force, which another member may have pushed. A file with errors has none."""
+    status, text = call("slotshare", "__limits", *filter(None, [config]))
+    return json.loads(text) if status == 0 else []
+
+
 def as_root(*commands: str) -> str:
     """Return the end of a sentence that says what to type."""
     return ":" + "".join(f"\n    sudo {command}" for command in commands)

@@ -1,11 +1,10 @@
 # SPDX-License-Identifier: MIT
 """Which recipients Exim sends in one connection. No expansion yields max_rcpt, or the multi_domain that ours replaces, so 'on'
 writes them into macros."""
-import json
 import re
 from collections.abc import Iterable
 
-from mailserver import call
+from mailserver import enforced_limits
 from recipient_limits import RecipientLimits
 
 MACRO = "Slotshare_largest"
@@ -36,13 +35,16 @@ def splitting(size: int) -> list[str]:
     return [f".ifndef {SIZE_MACRO}", f"{SIZE_MACRO} = {size}", ".endif # slotshare"] if size else []
 
 
-def recipient_risk(transports: dict[str, dict[str, str]], lowest: int) -> tuple[str, bool]:
-    """Return a text if a delivery can have more recipients than a limit ever admits, and whether that of each transport can."""
+def recipient_risk(transports: dict[str, dict[str, str]], lowest: int) -> tuple[list[str], list[str]]:
+    """Return problems and advice: a delivery can have more recipients than a limit ever admits.
+
+    It is only advice if the operator may route the mail of that limit through another transport."""
     large = [name for name, options in transports.items() if lowest and not 0 < int(options["max_rcpt"]) <= lowest]
     text = (f"a limit admits only {lowest} recipients at once, but a delivery of the transport {' or '.join(large)} can have more. "
             f"Such mail never leaves: define the macro {SIZE_MACRO} = {lowest}, and remove your own max_rcpt; see 'Settings' in "
             "docs/mta/exim.md")
-    return text if large else "", len(large) == len(transports)
+    texts = [text] if large else []
+    return (texts, []) if len(large) == len(transports) else ([], texts)
 
 
 def looks_up_mx_hosts(router: dict[str, str]) -> bool:
@@ -84,8 +86,7 @@ def splitting_advice(config: str, is_grouped: bool) -> list[str]:
         return ["a smarthost gets a separate message for each domain of the recipients: see 'Several domains in one message' in "
                 "docs/reference/exim.md"]
 
-    status, text = call("slotshare", "__limits", config)
-    sections = [limit["section"] for limit in json.loads(text) if limit["domains"]] if status == 0 else []
+    sections = [limit["section"] for limit in enforced_limits(config) if limit["domains"]]
     if not sections:
         return []
     others = f" and {len(sections) - 1} more" if len(sections) > 1 else ""
