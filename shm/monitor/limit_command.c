@@ -82,6 +82,10 @@ static enum limit_reach choose_names(const struct name_parts *counter,
     const bool is_per_node = conf_is_per_node(counter->option);
 
     *out = names_of_counter(counter);
+    if (direction == LIMIT_RAISE && (detail->flags & SLOTSHARE_DETAIL_OF_COUNTER) != 0 &&
+        !is_of_one_sender(counter)) {
+        return LIMIT_REACH_NONE; /* the counter would keep its own lower number */
+    }
     if (are_same_names(out, &section)) {
         return is_per_node ? LIMIT_REACH_NONE : LIMIT_REACH_COUNTER;
     }

@@ -25,7 +25,7 @@ enum limit_direction { LIMIT_RAISE, LIMIT_LOWER };
 
 /** What a command changes. */
 enum limit_reach {
-    LIMIT_REACH_NONE,    /**< no override can change it: edit detail->file at detail->line */
+    LIMIT_REACH_NONE,    /**< none helps: end the counter's own override, or edit detail->file */
     LIMIT_REACH_COUNTER, /**< only this counter */
     LIMIT_REACH_SECTION, /**< all counters of its section */
 };

@@ -49,7 +49,8 @@ static enum slotshare_refusal decide_by_usage(const struct segment *segment, boo
     const int events = (int)facts->events;
     const bool is_cut_off = facts->is_shared && !has_session;
     const bool is_share_used = limit->in_use > 0 && limit->in_use + events > limit->share;
-    const bool is_time_known = limit->seconds != 0 && limit->retry_ms != UINT64_MAX;
+    const bool is_time_known =
+        limit->seconds != 0 && limit->retry_ms != 0 && limit->retry_ms != UINT64_MAX;
 
     if (is_cut_off && events > limit->share && events > limit->reserve) {
         return SLOTSHARE_REFUSAL_NO_SESSION;

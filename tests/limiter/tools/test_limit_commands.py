@@ -68,6 +68,11 @@ class Commands(SendersCase):
         self.paste(self.limit_of(0)["commands"]["raise"]["command"].replace("NUMBER", "5"))
         self.assertEqual(self.send(MAIL[1]), 0)
 
+    def test_a_counter_with_an_override_of_its_own_is_not_raised_by_its_section(self):
+        self.make_segment('[limit "l"]\ndomains = far.example\ncount_per = domain\nconnections = 20\n')
+        self.paste(self.limit_of(20)["commands"]["lower"]["command"].replace("NUMBER", "0"))
+        self.assertEqual(set(self.limit_of(0)["commands"]), {"lower", "end"})
+
     def test_a_pause_and_a_drain(self):
         self.make_segment()
         for refusal, *stop in ("paused", "pause", "--from", MAIL[1]), ("paused", "pause", "--to", "far.example"), ("drained", "drain"):
