@@ -11,7 +11,7 @@ import time
 from kit.trials.trial import Stuck
 import answers_reading as reading
 from answers_choices import OF_RECEIVERS
-from answers_scene import DOMAIN, RELAY, SENDER
+from answers_scene import CONNECTIONS, DOMAIN, RELAY, SENDER
 
 PENDING = 75
 MORE = 2  # than is used, for the number of an override
@@ -152,8 +152,10 @@ class Judge:
         most = 0 if self.setup.state == "overridden" else self.scene.measure.most
         if self.used() not in reading.figures(answer.text, most):
             yield f"{self.used()} of {most} are used, but `{answer.question}` says: {answer.text}"
-        view = json.loads(self.scene.ask(f"slotshare sender --json login:{SENDER}").text)["senders"][0]
-        found = [(limit["used"], limit["left"]) for limit in view["limits"]], bool(view["pauses"]), view["queue"]["held"]
+        views = json.loads(self.scene.ask(f"slotshare sender --json {SENDER}").text)["senders"]  # also as an envelope sender
+        view = next(view for view in views if view["kind"] == "login")
+        held = sum(each["queue"]["held"] or 0 for each in views)
+        found = [(limit["used"], limit["left"]) for limit in view["limits"]], bool(view["pauses"]), held
         true = [(self.used(), max(0, most - self.used()))], self.setup.state == "paused", self.queued()
         if found != true:
             yield f"used and left, paused, and queued are {true}, but `slotshare sender --json` has {found}"
@@ -257,6 +259,8 @@ class Judge:
         return offer.is_remedy and self.waits
 
     def sets_limit(self, offer):
+        if offer.lowers and self.scene.measure is CONNECTIONS:  # a cluster commits that only when the open ones have ended
+            return False
         is_of_measure = "set" in offer.words and reading.option(offer.words, "--rate") == self.scene.measure.rate
         return offer.is_remedy and is_of_measure and self.setup.is_counted and self.ends_wait(offer) == self.waits
 
