@@ -164,6 +164,7 @@ bool typed_sender_parse(const char *text, struct typed_sender *out) {
     if (kind == SENDER_LOGIN && strchr(text, '@') != NULL) {
         set_address(out, text);
     } else if (kind == SENDER_LOGIN) {
+        out->is_bare_name = true;
         (void)set_user_by_name(out, text);
     } else if (kind == SENDER_ADDRESS && strchr(text, '@') != NULL) {
         set_address(out, text + strlen(ENVELOPE_PREFIX));

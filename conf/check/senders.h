@@ -49,6 +49,7 @@ struct typed_sender {
     char other[SLOTSHARE_SENDER_MAX + 1];
     char envelope[SLOTSHARE_SENDER_MAX + 1]; /**< an address or pattern, as by address_name() */
     char number[SLOTSHARE_SENDER_MAX + 1];   /**< uid:NUMBER here, if a user was typed by name */
+    bool is_bare_name;                       /**< as web1, so it can be a user of another host */
     bool is_by_address;                      /**< it had TYPED_ADDRESS */
     bool is_unknown_user;                    /**< it is uid:NAME, and this host has no such user */
 };

@@ -23,8 +23,6 @@
 #include "conf/base/name.h"
 #include "conf/base/parser.h"
 #include "conf/base/sender.h"
-#include "shm/monitor/bridge_reply.h"
-#include "shm/monitor/sender_view.h"
 #include "shm/monitor/suggested_command.h"
 #include "tools/slotshare/bridge_client.h"
 #include "tools/slotshare/config_file.h"
@@ -300,32 +298,19 @@ static bool file_names_binding(const struct conf *conf, const char *binding) {
     return false;
 }
 
-/* Return whether `slotshare sender` knows mail of this sender, on any member. */
-static bool cluster_knows_sender(const struct bridge_client *client, const char *sender) {
-    const struct sender_source source = {client->name, client->directory};
-    char error[128];
-    bool is_seen = false;
-    size_t i;
-    const json_t *found;
+void override_warn_of_unknown_binding(const struct bridge_client *client, const char *binding) {
+    struct binding_search search = {.wanted = binding};
 
-    json_t *view = sender_view_json(&source, sender, error, sizeof error);
-    json_array_foreach(json_object_get(view, "senders"), i, found) {
-        is_seen |= field_is_true(found, "seen");
+    struct segment_reader source = {.name = client->name, .directory = client->directory};
+    struct slotshare_segment_stat stat;
+    if (segment_reader_stat(&source, &stat) == SLOTSHARE_OK) {
+        (void)slotshare_stat_counters(source.handle, note_binding, &search);
     }
-    json_decref(view);
-    return is_seen;
-}
-
-static void warn_of_unknown_sender(const struct bridge_client *client, const char *sender) {
-    if (client->is_single_host || !cluster_knows_sender(client, sender)) {
-        print_line(stderr,
-                   "warning: no mail of a sender \"%s\" is known to count now. 'slotshare sender' "
-                   "lists the senders",
-                   sender);
+    segment_reader_close(&source);
+    if (search.found || !search.has_any_binding) {
+        return;
     }
-}
 
-static void warn_of_unknown_binding(const struct bridge_client *client, const char *binding) {
     struct conf *conf = config_read_in_force(client);
     if (conf != NULL && !file_names_binding(conf, binding)) {
         print_line(stderr,
@@ -334,26 +319,4 @@ static void warn_of_unknown_binding(const struct bridge_client *client, const ch
                    binding);
     }
     conf_free(conf);
-}
-
-void override_warn_of_unknown_name(const struct bridge_client *client, const char *identity) {
-    /* An identity is "BINDING,SENDER". Here it has only one of the two. */
-    const bool is_sender = *identity == ',';
-    struct binding_search search = {.wanted = identity};
-
-    struct segment_reader source = {.name = client->name, .directory = client->directory};
-    struct slotshare_segment_stat stat;
-    if (segment_reader_stat(&source, &stat) == SLOTSHARE_OK) {
-        (void)slotshare_stat_counters(source.handle, note_binding, &search);
-    }
-    segment_reader_close(&source);
-
-    if (search.found) {
-        return;
-    }
-    if (is_sender) {
-        warn_of_unknown_sender(client, identity + 1);
-    } else if (search.has_any_binding) {
-        warn_of_unknown_binding(client, identity);
-    }
 }

@@ -22,7 +22,6 @@ void override_print_change(const struct bridge_client *client,
 /** If the file in force has no [limit] of this name, print those that it has. */
 void override_suggest_limits(const struct bridge_client *client, const char *name);
 
-/** Warn of a name that is probably mistyped.
- * @param identity  a binding: warn if other bindings have counters, but neither a counter nor the
- *                  file has this one. ",SENDER": warn if no counter has this sender */
-void override_warn_of_unknown_name(const struct bridge_client *client, const char *identity);
+/** Warn of a binding that is probably mistyped: others have counters, but neither a counter nor the
+ * file has this one. */
+void override_warn_of_unknown_binding(const struct bridge_client *client, const char *binding);

@@ -27,6 +27,8 @@ struct sender_counter {
 struct sender_list {
     char sender[3][SLOTSHARE_SENDER_MAX + 1]; /**< at most a login, and a user's name and number */
     size_t count;                             /**< 0: take the name as it was typed */
+    bool is_unseen;                           /**< for 'set': no host has mail of this name */
+    bool other_has_limit;                     /**< a limit counts typed_sender.other by itself */
 };
 
 /** List the senders that a typed name fits (struct typed_sender), and that have an override to
@@ -43,8 +45,9 @@ enum sender_action { SENDER_STOP, SENDER_SLOW, SENDER_CLEAR };
  * the names must have the limit and the rate already, and those stay as they were typed.
  *
  * @param sender  as typed; *@DOMAIN for count_per = sender_domain
+ * @param is_unseen  as in struct sender_list: warn if the name cannot be right
  * @param names   those that are set narrow the search; afterwards, they point into `found`
  */
 int sender_find_counter(const struct command *self, const struct bridge_client *client,
-                        const char *sender, enum sender_action action,
+                        const char *sender, enum sender_action action, bool is_unseen,
                         struct slotshare_section *names, struct sender_counter *found);

@@ -9,7 +9,6 @@
 #include "shm/monitor/sender_view.h"
 
 #include <string.h>
-#include <strings.h>
 
 #include "base/macros.h"
 #include "conf/base/local_user.h"
@@ -165,8 +164,7 @@ static void add_candidate(struct candidates *all, const char *sender, const char
     }
 }
 
-static void list_candidates(const char *text, const struct typed_sender *typed,
-                            struct candidates *out) {
+static void list_candidates(const struct typed_sender *typed, struct candidates *out) {
     char other[SLOTSHARE_SENDER_MAX + 1];
     typed_sender_name_other(typed, other);
 
@@ -180,9 +178,8 @@ static void list_candidates(const char *text, const struct typed_sender *typed,
 
     /* On another host, a bare name can be of a local user, and a number of one without a name. */
     char user[sizeof USER_PREFIX + SLOTSHARE_SENDER_MAX];
-    const bool is_only_login = strncasecmp(text, TYPED_LOGIN, strlen(TYPED_LOGIN)) == 0;
     (void)snprintf(user, sizeof user, USER_PREFIX "%s", typed->login);
-    if (*other == '\0' && !is_only_login && strlen(user) <= SLOTSHARE_SENDER_MAX) {
+    if (*other == '\0' && typed->is_bare_name && strlen(user) <= SLOTSHARE_SENDER_MAX) {
         add_candidate(out, user, "");
     } else if (*typed->number == '\0' && strcmp(other, typed->other) != 0) {
         add_candidate(out, typed->other, "");
@@ -488,7 +485,7 @@ json_t *sender_view_json(const struct sender_source *source, const char *typed_n
         (void)snprintf(error, size, "this is not the name of a sender, nor *@DOMAIN");
         return NULL;
     }
-    list_candidates(typed_name, &typed, &all);
+    list_candidates(&typed, &all);
 
     (void)snprintf(error, size, "out of memory");
     if (sender_survey_begin(&survey, source, query_of_candidates(&all), error, size)) {

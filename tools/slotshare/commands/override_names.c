@@ -191,7 +191,8 @@ static int resolve_sender_to_counter(const struct command *self, struct settings
         action = SENDER_CLEAR;
     }
     return sender_find_counter(self, &settings->client, settings->sender, action,
-                               &settings->section, &settings->sender_names);
+                               settings->senders.is_unseen, &settings->section,
+                               &settings->sender_names);
 }
 
 int override_resolve_names(const struct command *self, struct settings *settings, bool set,

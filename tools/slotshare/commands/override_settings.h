@@ -35,7 +35,7 @@ struct settings {
     struct sender_counter sender_names; /* the names that --sender stands for */
     char address_identity[SLOTSHARE_BINDING_MAX + 1]; /* the identity that --address stands for */
     struct slotshare_section section; /* what to override; can point into the three fields above */
-    bool has_other_sender;            /* the command also changes another sender of that name */
+    struct sender_list senders;       /* all that --sender fits; `sender` is one of them */
     bool all, json;
 };
 
