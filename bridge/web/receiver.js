@@ -39,12 +39,12 @@ function holdersOf(limit, {cluster, segment}) {
   }));
 }
 
-function commandsOf({commands: {raise, lower, end}, section}) {
+function commandsOf({commands: {raise, lower, end}, section, counter}) {
   const offer = (words, {command, wide}) => note(words, wide && `, for all that ${section} counts`, ": ", copyable(command));
   const isOne = !lower || raise?.command === lower.command;
   return [end && offer("To return to the limit of the file", {command: end}),
     raise ? offer(isOne ? "To change it" : "To raise it", raise) : note("Only its file can raise it."),
-    !isOne && offer("To lower it", lower)];
+    !isOne && offer(counter.startsWith("address:") ? "To lower it, for all source addresses together" : "To lower it", lower)];
 }
 
 function limitCard(limit, status) {
