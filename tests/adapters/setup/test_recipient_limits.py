@@ -6,13 +6,15 @@ import os
 import unittest
 import unittest.mock
 
+from kit.members import start_bridge
 from kit.paths import COMMAND_MODULES, import_product_from
-from kit.support import BUILD, CONFIG, Case
+from kit.support import BUILD, CONFIG, SLOTSHARE, Case, eventually
 from test_mailservers import CONFIGURATION, load
 
 import_product_from(COMMAND_MODULES)
 import exim_batches  # noqa: E402
 import haraka_gaps  # noqa: E402
+import mailserver  # noqa: E402
 import queued_mail  # noqa: E402
 import recipient_limits  # noqa: E402
 from recipient_limits import RecipientLimits  # noqa: E402
@@ -38,6 +40,14 @@ class RecipientLimitsTest(Case):
         with unittest.mock.patch.dict(os.environ, SLOTSHARE_DIR=self.folder):
             self.assertEqual(recipient_limits.load(), RecipientLimits(for_all=[14], for_senders=[5]))
             self.assertEqual(recipient_limits.load(draft), RecipientLimits(for_all=[30], for_senders=[5]))
+
+    def test_loading_the_limits_uses_none_of_a_quota(self):
+        file = self.config(f"[node]\ndirectory = {self.folder}\nstate = {self.folder}\n[global]\nmessage_rate = 2/h\n")
+        start_bridge(self.start, file, "--found")
+        send = SLOTSHARE, "run", "--host", "mx.example", "true"
+        eventually("the quota has room", lambda: self.call(*send)[0] == 0)
+        mailserver.load_limits(file)
+        eventually("the second message", lambda: self.call(*send)[0] == 0)
 
     def test_a_pushed_limit_needs_senders_although_the_file_has_none(self):
         self.make_segment(LIMITS)

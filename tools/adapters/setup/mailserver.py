@@ -222,9 +222,11 @@ def single_host_config() -> str:
 def load_limits(config: str, *segment: str) -> None:
     """On a single host, create the segment from the file, or load the file into it. In a cluster, the bridge does that."""
     if config and not has_cluster(config):
-        status, text = call("slotshare", "run", f"--config={config}", *segment, "--host", "none.invalid", "true")
-        if status in (0, FULL):
-            status, text = call("slotshare", "reload", f"--config={config}", *segment)
+        status, text = call("slotshare", "reload", f"--config={config}", *segment)
+        if status == os.EX_UNAVAILABLE:
+            # This counts as a message, but a new segment admits none under a rate.
+            status, text = call("slotshare", "run", f"--config={config}", *segment, "--host", "none.invalid", "true")
+            status = 0 if status == FULL else status
         if status == os.EX_CONFIG and start_with_last_good_limits(config):
             print(f"warning: {text}\nThe last good limits apply. Correct the file, and run: slotshare reload", file=sys.stderr)
         elif status != 0:
