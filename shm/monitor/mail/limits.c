@@ -64,8 +64,8 @@ uint64_t limits_hash_name(const char *name) {
 
 /* Return whether no released slot would open a limit. A counter without a limit has none to
  * release. */
-static bool is_closed(slotshare *handle, const struct slotshare_explanation *why, uint32_t index) {
-    switch (slotshare_explain_refusal(handle, why, index, /* recipients = */ 1)) {
+static bool is_closed(enum slotshare_refusal refusal, const struct slotshare_limit *limit) {
+    switch (refusal) {
     case SLOTSHARE_REFUSAL_NONE:
         return false;
     case SLOTSHARE_REFUSAL_DRAINED:
@@ -74,7 +74,7 @@ static bool is_closed(slotshare *handle, const struct slotshare_explanation *why
     case SLOTSHARE_REFUSAL_CLOSED:
         return true;
     default:
-        return why->counter[index].limit == SLOTSHARE_UNLIMITED;
+        return limit->limit == SLOTSHARE_UNLIMITED;
     }
 }
 
@@ -144,13 +144,16 @@ void limits_from_explanation(slotshare *handle, const struct slotshare_connectio
         }
 
         const struct slotshare_detail detail = limits_read_details(handle, limit, to->binding);
+        const enum slotshare_refusal refusal =
+            slotshare_explain_refusal(handle, why, i, /* recipients = */ 1);
         const struct bound bound = {
             .id = limits_hash_name(limit->counter),
             .index = i,
             .unit = detail.unit,
             .flags = detail.flags,
             .admits = limit->would_admit != 0,
-            .is_closed = is_closed(handle, why, i),
+            .refusal = refusal,
+            .is_closed = is_closed(refusal, limit),
             .limit = limit->limit,
             .share = limit->share,
             .in_use = limit->in_use,

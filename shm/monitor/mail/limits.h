@@ -19,8 +19,9 @@ struct bound {
     uint64_t id;    /**< limits_hash_name() of its counter */
     unsigned index; /**< its place in the explanation, which has its names */
     enum slotshare_unit unit;
-    unsigned flags; /**< enum slotshare_detail_flag */
-    bool admits;    /**< it has capacity for the connection and its message now */
+    unsigned flags;                 /**< enum slotshare_detail_flag */
+    bool admits;                    /**< it has capacity for the connection and its message now */
+    enum slotshare_refusal refusal; /**< of a message with one recipient */
     /** No released slot would open it: its limit is 0, its hours are closed, this host is drained,
      * or a counter without a limit finds a table full. */
     bool is_closed;

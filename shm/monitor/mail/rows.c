@@ -259,8 +259,8 @@ static const struct bound *find_holding(const struct limits_view *limits) {
         return of_sender != NULL ? of_sender : of_receiver;
     }
 
-    /* A limit above 0 is closed because this host is drained, which is not the sender's doing. */
-    const bool is_drained = of_sender->is_closed && of_sender->limit > 0;
+    /* A drain is not the sender's doing. */
+    const bool is_drained = of_sender->refusal == SLOTSHARE_REFUSAL_DRAINED && of_sender->limit > 0;
     return is_full(of_sender) && !is_drained ? of_sender : of_receiver;
 }
 
