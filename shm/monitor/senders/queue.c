@@ -11,6 +11,7 @@
 #include "base/macros.h"
 #include "base/time_units.h"
 #include "conf/base/local_user.h"
+#include "conf/overrides/pause_name.h"
 #include "shm/monitor/senders/sentence.h"
 #include "shm/monitor/senders/title.h"
 #include "shm/util/json_fields.h"
@@ -35,7 +36,8 @@ static const json_t *find_limit_of_row(const json_t *limits, const char *row_nam
     return NULL;
 }
 
-static struct held_mail add_up_rows(const json_t *table, const char *sender, const json_t *limits) {
+static struct held_mail add_up_rows(const json_t *table, const char *sender, const char *envelope,
+                                    const json_t *limits) {
     struct held_mail held = {0};
     size_t i;
     const json_t *row;
@@ -48,10 +50,13 @@ static struct held_mail add_up_rows(const json_t *table, const char *sender, con
         const int64_t oldest_ms = field_number(row, "oldest_ms");
 
         const bool names_sender = *of_row.text != '\0' && sender_is_listed_as(of_row.text, sender);
-        if (queued > 0 && (names_sender || limit != NULL)) {
+        /* While an address is paused, all mail with it is reported under that, also a login's. */
+        const bool is_by_address =
+            counter_is_of_pause(name) && strcmp(of_row.text, envelope) == 0 && *envelope != '\0';
+        if (queued > 0 && (names_sender || is_by_address || limit != NULL)) {
             held.messages += queued;
             held.oldest_ms = MAX(held.oldest_ms, oldest_ms);
-            held.is_shared |= !names_sender && field_is_true(limit, "shared");
+            held.is_shared |= !names_sender && (is_by_address || field_is_true(limit, "shared"));
         }
     }
     return held;
@@ -70,7 +75,7 @@ static void write_held_mail(FILE *out, const struct held_mail *held) {
             held->messages == 1 ? " waits" : "s wait",
             text_duration_seconds(held->oldest_ms / MS_PER_S).text);
     if (held->is_shared) {
-        fputs("; some can be of the senders who share its limit", out);
+        fputs("; some can be of the senders who share its limit or address", out);
     }
 }
 
@@ -105,9 +110,9 @@ static bool some_host_counts_its_queue(const struct snapshot *snapshot) {
     return json_array_size(json_object_get(snapshot->mail, "uncounted_on")) < hosts;
 }
 
-json_t *sender_queue_json(const struct snapshot *snapshot, const char *sender,
+json_t *sender_queue_json(const struct snapshot *snapshot, const char *sender, const char *envelope,
                           const json_t *limits) {
-    const struct held_mail held = add_up_rows(snapshot->mail, sender, limits);
+    const struct held_mail held = add_up_rows(snapshot->mail, sender, envelope, limits);
     if (held.messages == 0 && !some_host_counts_its_queue(snapshot)) {
         return json_pack("{s:n, s:b, s:s}", "held", "shared", false, "text",
                          "not known: no mail server reports its whole queue");

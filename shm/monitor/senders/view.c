@@ -374,7 +374,8 @@ static json_t *remark_json(const struct sender_survey *survey, const struct cand
 
 static void describe_candidate(const struct sender_survey *survey, struct candidate *candidate) {
     json_t *limits = list_limits(survey, candidate);
-    json_t *queue = sender_queue_json(&survey->snapshot, candidate->counted, limits);
+    json_t *queue =
+        sender_queue_json(&survey->snapshot, candidate->counted, candidate->envelope, limits);
     json_t *pauses = json_array();
     add_pauses(survey, candidate->sender, /* is_envelope = */ false, pauses);
     add_pauses(survey, candidate->envelope, /* is_envelope = */ true, pauses);
@@ -415,13 +416,16 @@ static bool has_counter(const json_t *sender, const char *counter) {
     return false;
 }
 
-/* Return whether a user's number has only mail that is shown already under its name. */
-static bool repeats_named_user(const json_t *chosen, const struct candidate *candidate) {
+/* Return whether a user's number has only mail that is shown already under its name, or a paused
+ * address only mail that is shown under its login. */
+static bool repeats_first_sender(const json_t *chosen, const struct candidate *candidate) {
     const json_t *named = json_array_get(chosen, 0);
     size_t i;
     const json_t *limit;
 
-    if (named == NULL || *candidate->number == '\0') {
+    const bool is_paused_address = sender_kind_of(candidate->sender) == SENDER_ADDRESS &&
+                                   json_array_size(json_object_get(candidate->out, "pauses")) > 0;
+    if (named == NULL || (*candidate->number == '\0' && !is_paused_address)) {
         return false;
     }
     json_array_foreach(json_object_get(candidate->out, "limits"), i, limit) {
@@ -443,7 +447,7 @@ static json_t *choose_candidates(struct candidates *all) {
     for (size_t i = 0; i < all->count; i++) {
         const struct candidate *each = &all->each[i];
         const bool is_meant = strongest == EVIDENCE_NONE ? i == 0 : each->evidence == strongest;
-        if (is_meant && !repeats_named_user(chosen, each)) {
+        if (is_meant && !repeats_first_sender(chosen, each)) {
             (void)json_array_append(chosen, each->out);
         }
         json_decref(each->out);

@@ -218,6 +218,15 @@ class ThreeHosts(Case):
                 self.assertEqual(sender(first, "bob")["queue"]["held"], 0)
                 wait_for("the alarm", lambda: "local user root on mta2 floods the queue" in third.ask("status")[1])
 
+    def test_a_paused_login_has_the_mail_that_is_reported_under_its_address(self):
+        with hosts(1) as [node]:
+            send(node, "bob@shop.example", 8)
+            node.ask("pause", "--from", "bob@shop.example")
+            row = {"name": "limit:pause:from:bob@shop.example,sender:from:bob@shop.example", "queued": 3, "recipients": 3, "oldest_s": 9}
+            with reporting(os.path.join(node.directory, node.segment), row):
+                wait_for("the queue", lambda: sender(node, "login:bob@shop.example")["queue"]["held"] is not None)
+                self.assertEqual(sender(node, "bob@shop.example")["queue"]["held"], 3)
+
     def test_it_says_what_it_does_not_know(self):
         with hosts(3) as (first, second, _):
             send(first, "bob", 8)

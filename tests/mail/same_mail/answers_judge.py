@@ -154,7 +154,7 @@ class Judge:
             yield f"{self.used()} of {most} are used, but `{answer.question}` says: {answer.text}"
         views = json.loads(self.scene.ask(f"slotshare sender --json {SENDER}").text)["senders"]  # also as an envelope sender
         view = next(view for view in views if view["kind"] == "login")
-        held = sum(each["queue"]["held"] or 0 for each in views)
+        held = view["queue"]["held"] or 0
         found = [(limit["used"], limit["left"]) for limit in view["limits"]], bool(view["pauses"]), held
         true = [(self.used(), max(0, most - self.used()))], self.setup.state == "paused", self.queued()
         if found != true:
