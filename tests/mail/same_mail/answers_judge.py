@@ -78,9 +78,9 @@ class Judge:
     def collect(self, text, source, is_remedy):
         """Of the limits that an answer offers to set, the first must be the one that matters. Return the remedies."""
         commands = reading.commands(text)
-        sets = [[one for one in commands if "set" in one.words and one.lowers == lowers] for lowers in (False, True)]
-        offers = [Offer(*command, source, is_remedy and ("set" not in command.words or command == sets[command.lowers][0]))
-                  for command in commands]
+        sets = [command for command in commands if "set" in command.words]
+        of_first = sets[:2] if [command.lowers for command in sets[:2]] == [False, True] else sets[:1]
+        offers = [Offer(*command, source, is_remedy and (command not in sets or command in of_first)) for command in commands]
         for offer in offers:
             known = self.offers.get(reading.essence(offer.words))
             if not known or offer.is_remedy > known.is_remedy:
