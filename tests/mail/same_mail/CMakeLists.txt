@@ -9,5 +9,8 @@ if(NOT SLOTSHARE_SANITIZE)
     add_test(NAME same_mail_unknown_limit COMMAND ${slotshare_python} ${CMAKE_CURRENT_SOURCE_DIR}/run postfix unknown_limit
                                                   --short --build ${PROJECT_BINARY_DIR})
     slotshare_label(servers same_mail_unknown_limit)
+    add_test(NAME same_mail_drawn_answers COMMAND ${slotshare_python} ${CMAKE_CURRENT_SOURCE_DIR}/answers --short --jobs 3
+                                                  --build ${PROJECT_BINARY_DIR})
+    slotshare_label(servers same_mail_drawn_answers)
 endif()
 slotshare_find_tests()
