@@ -5,7 +5,7 @@
  * defaults of each earlier version, once, and adopts those that give that digest.
  *
  * A node that has neither committed nor promised a configuration replaces its pending one, and
- * starts a new core. Any other node proposes the result, unless the timers would change.
+ * starts a new core. Any other node proposes the result, if its timers allow that.
  */
 #include "bridge/daemon/startup_defaults.h"
 
@@ -56,7 +56,7 @@ int daemon_adopt_older_defaults(struct daemon *daemon, char *error, size_t error
             config_version_move(&configs->pending, &matching);
             return daemon_start_as_new_member(daemon, error, error_size);
         }
-        if (conf_same_timers(latest->conf, matching.conf)) {
+        if (conf_timers_can_follow(latest->conf, matching.conf)) {
             (void)daemon_propose_config(daemon, &matching, /* errors = */ NULL);
         }
         config_version_free(&matching);

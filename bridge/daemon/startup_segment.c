@@ -28,6 +28,7 @@
 #include "bridge/daemon/base/members.h"
 #include "bridge/daemon/config/lower_limits.h"
 #include "bridge/daemon/config/propose.h"
+#include "bridge/daemon/driver/commit.h"
 #include "bridge/daemon/driver/notes.h"
 #include "bridge/daemon/overrides/from_single_host.h"
 #include "bridge/daemon/startup_segment.h"
@@ -98,6 +99,10 @@ static int create_protocol_core(struct daemon *daemon, char *error, size_t error
             "cannot start the protocol: out of memory, or more than %d members in the old "
             "and the new configuration together",
             CORE_MEMBERS_MAX);
+    }
+
+    if (configs->promised_at_start != 0) {
+        daemon_lengthen_drain(daemon, configs->pending.conf);
     }
 
     /* Reset this, or the log would say that the last core's session and coordinator have ended. */

@@ -22,9 +22,9 @@ const char *conf_own_url(const struct conf *conf) {
     return conf->member[conf->self].url;
 }
 
-bool conf_same_timers(const struct conf *a, const struct conf *b) {
-    return a->session_ms == b->session_ms && a->drain_ms == b->drain_ms &&
-           a->take_over_after_ms == b->take_over_after_ms;
+bool conf_timers_can_follow(const struct conf *current, const struct conf *next) {
+    return next->session_ms == current->session_ms && next->drain_ms >= current->drain_ms &&
+           next->take_over_after_ms == current->take_over_after_ms;
 }
 
 bool conf_has_other_sending_member(const struct conf *conf, const char *name) {

@@ -37,6 +37,7 @@ struct conf *load_file(const char *path);
 struct conf *config_file_load_active(const struct bridge_client *client);
 
 /** Read the limits that are in force, without their overrides, whatever the file says now. The
- * result lacks [node] and [cluster]. Before there is a segment, load the file instead.
+ * result lacks [node], and all of [cluster] but drain_ms, which is 0 on a single host. Before there
+ * is a segment, load the file instead.
  * @return as config_file_load_active() */
 struct conf *config_read_in_force(const struct bridge_client *client);

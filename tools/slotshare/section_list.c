@@ -7,7 +7,7 @@
  * The output is one object: "sections" has an entry for each limit (see describe_limit()),
  * "first" has the names that have priority by [defaults], "source_names" has the names that
  * source_address assigns to addresses, "is_cluster" says whether the file has a [cluster], and
- * "drain_s" is its timer. "per_sender" has a flag for each section.
+ * "drain_s" is that cluster's timer in force. "per_sender" has a flag for each section.
  *
  * Upgrade from 0.10.0: its script can read this, and fails at an unknown field of a section. So
  * "per_sender" is beside the sections.
@@ -103,6 +103,18 @@ static json_t *describe_limit(const struct conf *conf, const struct conf_limit *
     return object;
 }
 
+/* The file can have another timer, because it is not loaded yet, or a member has pushed its own. */
+static uint32_t drain_in_force_ms(const struct conf *file) {
+    struct bridge_client client = {.name = file->segment,
+                                   .directory = *file->directory != '\0' ? file->directory : NULL};
+    bridge_client_init(&client, &command_reload);
+
+    struct conf *in_force = file->clustered ? config_read_in_force(&client) : NULL;
+    const uint32_t drain_ms = in_force != NULL ? in_force->drain_ms : 0;
+    conf_free(in_force);
+    return drain_ms != 0 ? drain_ms : file->drain_ms;
+}
+
 int list_sections(const char *path) {
     struct conf *conf = load_file(path);
     if (conf == NULL) {
@@ -123,7 +135,7 @@ int list_sections(const char *path) {
                             "first", list_priority_names(conf, conf->first_all),
                             "source_names", list_source_names(conf),
                             "is_cluster", conf->clustered,
-                            "drain_s", (double)conf->drain_ms / MS_PER_S);
+                            "drain_s", (double)drain_in_force_ms(conf) / MS_PER_S);
     /* clang-format on */
 
     const int status = json_dumpf(all, stdout, JSON_COMPACT) == 0 ? EX_OK : EX_OSERR;

@@ -14,6 +14,8 @@ void daemon_remove_state(struct daemon *daemon, enum state_file file);
 /** Store the committed configuration again if its text has changed. No promise is necessary,
  * because the meaning is the same. */
 void daemon_rewrite_committed_config(struct daemon *daemon, const struct config_version *file);
+/** From now on, wait for other members' connections at least as long as `conf` says. */
+void daemon_lengthen_drain(struct daemon *daemon, const struct conf *conf);
 /** Perform CORE_PROMISE: store the pending configuration, and report the result to the core. */
 void daemon_promise_config(struct daemon *daemon, uint64_t epoch, uint64_t digest);
 /** Perform CORE_COMMIT. If the commit cannot be stored, set daemon->broken.

@@ -247,7 +247,8 @@ class Members(unittest.TestCase):
         draft = os.path.join(node.cluster.directory, "draft.ini")
         text = node.cluster.config_of(node, limit(60))
         for content, status, said in ((text, 0, "12 -> 60"), (text + TYPO, BAD_CONFIG, "unknown option"),
-                                      (text.replace("drain = 2", "drain = 3"), BAD_CONFIG, "cannot change"),
+                                      (text.replace("drain = 2", "drain = 3"), 0, "drain 2000 -> 3000"),
+                                      (text.replace("drain = 2", "drain = 1"), BAD_CONFIG, "cannot change"),
                                       (node.cluster.config_of(node, "\n"), BAD_CONFIG, "sets no limits")):
             with open(draft, "w", encoding="ascii") as file:
                 file.write(content)

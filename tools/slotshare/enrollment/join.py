@@ -14,6 +14,7 @@ from .base import REFUSED, UNAVAILABLE, USAGE, Failure, number, parse, printable
 from .host import Host, next_step
 from .protocol import BRIDGE_PORT, ENROLL_PORT, Message, field
 
+RAISE_DRAIN = "Raise it in [cluster] on the host where you edit the limits, and run 'slotshare reload --all' there"
 HELP = """Usage: slotshare join [OPTION]... ADDRESS TOKEN
 
 Make this host a member of a cluster, with the command that 'slotshare init' has printed.
@@ -81,10 +82,10 @@ def warn_of_shorter_drain(host: Host, answer: Message) -> None:
     own, theirs = config.seconds(host.files(), "drain", 0), config.seconds(answer["files"], "drain", 30)
     if theirs < own:
         print(f"warning: drain = {own:g} in {host.path} becomes the cluster's {theirs:g}, so a connection that lasts longer can "
-              "exceed a limit. See \"Changing the timers\" in the manual", file=sys.stderr)
+              f"exceed a limit. {RAISE_DRAIN}", file=sys.stderr)
     elif not own and theirs < (needed := host.drain_for_exim()[0]):
         print(f"warning: the cluster has drain = {theirs:g}, but this host's Exim needs at least {needed}, or a slow delivery can "
-              "exceed a limit. See \"Changing the timers\" in the manual", file=sys.stderr)
+              f"exceed a limit. {RAISE_DRAIN}", file=sys.stderr)
 
 
 def open_port(host: Host, address: str, port: int) -> contextlib.AbstractContextManager[socket.socket | None]:

@@ -14,5 +14,5 @@ def problems(config: str) -> list[str]:
     if limits is None or not limits.is_cluster or limits.drain_s >= REPLY_WAIT_S:
         return []
     return [f"Exim can wait {REPLY_WAIT_S // 60} minutes for a slow receiver, but the cluster has drain = {limits.drain_s:g}, so it can "
-            f"exceed a limit while this host is cut off: set drain = {CHOSEN_S} in [cluster], as 'Changing the timers' in "
-            "docs/reference/cluster.md says"]
+            f"exceed a limit while this host is cut off: set drain = {CHOSEN_S} in [cluster] on the host where you edit "
+            "the limits, and run there:\n    sudo slotshare reload --all"]
