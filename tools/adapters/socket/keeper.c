@@ -8,6 +8,7 @@
  * The keeper notices the end of the service by the *lifeline*, a socket between the two. It then
  * reads the *holdings*, in memory that both share, to learn whose connections it must wait for.
  * systemd's store of descriptors gets the descriptor, too, and passes it to the next service.
+ * That one starts a further keeper for it, and leaves it in the store until this keeper has ended.
  */
 #include "tools/adapters/socket/keeper.h"
 
@@ -87,22 +88,21 @@ static void run_keeper(struct service *service, int keep_fd,
 /* ---- the service's side ---- */
 
 struct holdings *keeper_open(struct service *service) {
-    const int inherited_fd = fd_store_inherit();
+    const int inherited = fd_store_inherit_all();
     struct holdings *holdings =
         mmap(NULL, sizeof *holdings, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
     (void)signal(SIGCHLD, SIG_IGN); /* no zombies */
-    if (holdings == MAP_FAILED || inherited_fd < 0) {
+    if (holdings == MAP_FAILED || inherited == 0) {
         return holdings != MAP_FAILED ? holdings : NULL;
     }
 
     /* systemd has kept the slots of an earlier service, of whose clients nothing is known. So a
      * child keeps them until the mail connections of all users have ended. */
     struct candidates candidates;
-    struct keeper inherited_keeper = {0};
     open_connections_snapshot(&candidates, &service->kumomta->outgoing_table, service_clock(),
                               /* users = */ UINT64_MAX, /* since = */ INT64_MAX);
 
-    const pid_t child = keeper_fork(&inherited_keeper);
+    const pid_t child = keeper_fork(&service->inherited_keeper);
     if (child == 0) {
         keeper_redirect_stdio_to_null();
         wait_until_connections_end(&candidates, &service->kumomta->outgoing_table);
@@ -110,16 +110,23 @@ struct holdings *keeper_open(struct service *service) {
     }
 
     free(candidates.row);
-    if (child > 0) {
-        keeper_detach(&inherited_keeper);
-        (void)close(inherited_fd);
-        fd_store_replace(NO_FD);
-    }
+    fd_store_close_inherited(inherited);
     return child > 0 ? holdings : NULL;
+}
+
+void keeper_stop_storing_inherited_slots(struct service *service) {
+    if (service->inherited_keeper.pid > 0) {
+        keeper_detach(&service->inherited_keeper);
+        fd_store_remove_inherited();
+    }
 }
 
 void keeper_start(struct service *service, void (*stand_in)(const struct service *ended)) {
     enum { CHECK_MS = 1000, RETRY_MS = 60000 };
+    if (service->inherited_keeper.pid > 0 && !keeper_is_running(&service->inherited_keeper)) {
+        keeper_stop_storing_inherited_slots(service);
+    }
+
     if (service->segment.handle == NULL || service_clock() < service->keeper_at) {
         return;
     }
@@ -164,7 +171,9 @@ bool keeper_hand_over_or_stop(struct service *service, bool keep) {
     }
 
     keeper_stop(&service->keeper); /* does nothing after a hand-over */
-    fd_store_replace(NO_FD);
+    if (!slots_are_kept) {
+        fd_store_replace(NO_FD);
+    }
     service->keeper_at = 0;
     return slots_are_kept;
 }

@@ -18,6 +18,10 @@ struct holdings *keeper_open(struct service *service);
  */
 void keeper_start(struct service *service, void (*stand_in)(const struct service *ended));
 
+/** Leave the slots of earlier services to their keepers alone. Call it before exec(), after which
+ * nothing would take them out of systemd's store. */
+void keeper_stop_storing_inherited_slots(struct service *service);
+
 /** Prepare for the end of the service, or of its segment.
  * @param keep  the slots that are held are still in use
  * @return whether any are kept. Otherwise the keeper has ended */

@@ -126,7 +126,10 @@ void keeper_redirect_stdio_to_null(void) {
 
 /* ---- systemd's descriptor store ---- */
 
-#define STORED_NAME "slots" /* the name of our one descriptor in the store */
+#define STORED_NAME "slots"    /* the name of the present holder's descriptor in the store */
+#define EARLIER_NAME "earlier" /* the name of those of earlier holders */
+
+enum { FIRST_PASSED = 3 }; /* SD_LISTEN_FDS_START in sd_listen_fds(3) */
 
 void fd_store_replace(int fd) {
     notify_systemd_blocking("FDSTOREREMOVE=1\nFDNAME=" STORED_NAME, /* fd = */ -1);
@@ -135,17 +138,46 @@ void fd_store_replace(int fd) {
     }
 }
 
-int fd_store_inherit(void) {
-    enum { FIRST_PASSED = 3 }; /* SD_LISTEN_FDS_START in sd_listen_fds(3) */
+/* Return the number of descriptors that systemd has passed, once. */
+static int take_passed_descriptors(void) {
     const char *pid = getenv("LISTEN_PID");
-    const char *names = getenv("LISTEN_FDNAMES");
+    const char *fds = getenv("LISTEN_FDS");
 
     const bool is_for_this_process = pid != NULL && strtol(pid, NULL, 10) == getpid();
-    const bool is_passed = is_for_this_process && names != NULL && strcmp(names, STORED_NAME) == 0;
+    const long passed = is_for_this_process && fds != NULL ? strtol(fds, NULL, 10) : 0;
     (void)unsetenv("LISTEN_PID"); /* this process can execute itself again */
 
-    if (!is_passed || fcntl(FIRST_PASSED, F_SETFD, FD_CLOEXEC) != 0) {
-        return -1;
+    int count = 0;
+    while (count < passed && fcntl(FIRST_PASSED + count, F_SETFD, FD_CLOEXEC) == 0) {
+        count++;
     }
-    return FIRST_PASSED;
+    return count;
+}
+
+int fd_store_inherit(void) {
+    const char *names = getenv("LISTEN_FDNAMES");
+    const bool is_ours = names != NULL && strcmp(names, STORED_NAME) == 0;
+
+    return take_passed_descriptors() > 0 && is_ours ? FIRST_PASSED : -1;
+}
+
+int fd_store_inherit_all(void) {
+    const int count = take_passed_descriptors();
+
+    /* systemd ignores a descriptor that it has already, so the old name must go first. */
+    if (count > 0) {
+        fd_store_replace(-1);
+    }
+    for (int i = 0; i < count; i++) {
+        notify_systemd_blocking("FDSTORE=1\nFDPOLL=0\nFDNAME=" EARLIER_NAME, FIRST_PASSED + i);
+    }
+    return count;
+}
+
+void fd_store_close_inherited(int count) {
+    close_fd_range(FIRST_PASSED, FIRST_PASSED + count - 1);
+}
+
+void fd_store_remove_inherited(void) {
+    notify_systemd_blocking("FDSTOREREMOVE=1\nFDNAME=" EARLIER_NAME, /* fd = */ -1);
 }

@@ -50,3 +50,10 @@ void fd_store_replace(int fd);
 
 /** Return the descriptor that systemd has passed from an earlier holder, once. -1: none */
 int fd_store_inherit(void);
+
+/** In place of that, take all descriptors that systemd has passed. They stay in its store, whatever
+ * fd_store_replace() does, until fd_store_remove_inherited().
+ * @return their number, for fd_store_close_inherited() */
+int fd_store_inherit_all(void);
+void fd_store_close_inherited(int count);
+void fd_store_remove_inherited(void);

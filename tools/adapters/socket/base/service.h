@@ -70,7 +70,8 @@ struct service {
     struct holdings *holdings;
     int64_t oldest; /**< begin of the oldest lease that this sweep has seen, in ms */
     struct keeper keeper;
-    int64_t keeper_at;   /**< when to check that the keeper runs, in ms */
+    struct keeper inherited_keeper; /**< for the slots of earlier services */
+    int64_t keeper_at;              /**< when to check that the keeper runs, in ms */
     int64_t sweep_at;    /**< when to look for ended processes and expired leases, in ms */
     bool names_messages; /**< some client names its messages, so the backlog is known (backlog.h) */
     const char *server;  /**< the mail server among the clients, such as "Exim"; NULL: unknown */
