@@ -212,6 +212,31 @@ class Alone(unittest.TestCase):
         os.chmod(self.cluster.directory, 0o755)
         self.assertEqual((node.ask("reload")[0], worker.take(5)), (0, 1))
 
+    def test_a_file_that_was_missing_at_the_boot(self):
+        """systemd has then skipped the bridge."""
+        node = self.node
+        node.config = os.path.join(self.cluster.directory, "etc/slotshare/slotshare.ini")
+        os.makedirs(os.path.dirname(node.config))
+        self.configure("[global]\nconnections = 2\n")
+        code, _, errors = node.ask("reload", "--all", node.config)
+        self.assertEqual(code, 69)
+        self.assertIn("sudo systemctl start slotshare-bridge", errors)
+        node.start(found=False)
+        self.assertEqual(self.cluster.worker(0).take(5), 2)
+
+    def test_status_does_not_ask_for_a_file_that_is_back(self):
+        node = self.node
+        self.configure("[global]\nconnections = 2\n")
+        installed = ["unshare", "--map-root-user", "--mount", "sh", "-ec",
+                     'mount -t tmpfs none /usr/local; install -D "$0" /usr/local/etc/slotshare/slotshare.ini; exec "$@"', node.config]
+        if subprocess.run([*installed, "true"], check=False).returncode != 0:
+            self.skipTest("needs a mount namespace")
+        done = subprocess.run([*installed, node.slotshare, "status", "--name", node.segment, "--directory", node.directory],
+                              capture_output=True, text=True, check=False)
+        self.assertIn("slotshare.ini in force: sudo systemctl start slotshare-bridge", done.stderr)
+        node.start(found=False)
+        self.assertEqual(self.cluster.worker(0).take(5), 2)
+
     def test_workers_need_no_bridge(self):
         self.configure('[host "' + HOST + '"]\ncluster_max_outbound_connections = 2\n')
         self.node.start(found=False)

@@ -21,6 +21,7 @@
 
 #include "base/macros.h"
 #include "base/time_units.h"
+#include "conf/conf.h"
 #include "shm/monitor/bypass/detect_bypass.h"
 #include "shm/monitor/format/mail.h"
 #include "shm/monitor/format/tables.h"
@@ -335,7 +336,14 @@ static int show_status_without_bridge(const struct settings *settings,
     if (ask_status == EX_UNAVAILABLE && problems->count == 0) {
         const bool lacks_segment =
             read_result == SLOTSHARE_ENOSEGMENT || read_result == SLOTSHARE_EGONE;
-        if (lacks_segment) {
+        const char *file = conf_find_usual_file();
+        if (lacks_segment && file != NULL) {
+            print_line(
+                stderr,
+                "%s: there is no segment yet. To put %s in force: sudo systemctl start "
+                "slotshare-bridge; and once: sudo slotshare postfix on (or exim on, haraka on)",
+                settings->client.program, file);
+        } else if (lacks_segment) {
             print_line(stderr,
                        "%s: there is no segment yet, because slotshare does not run here. Write "
                        "/etc/slotshare/slotshare.ini, and then: sudo slotshare postfix on (or exim "
