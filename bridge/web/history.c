@@ -1,11 +1,11 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * The history of each limit, for the charts of the status page (history.h).
+ * The history of each limit, for `slotshare history` and the status page (history.h).
  *
  * Every few seconds the bridge takes a *sample* of all counters. A counter has running totals of
  * its connections and refusals, and their increase since the previous sample is added to the
- * present hour. A *series* is the history of one counter: a ring with the hours of a week, and a
- * ring with its latest samples. Hours are numbered from 1970.
+ * present hour. A *series* is the history of one counter: a ring with the hours of a week. Hours
+ * are numbered from 1970.
  *
  * There can be far more counters than series. So each series has a *score*, which says how much
  * mail its limit has delayed and admitted. When the table is full, a busier counter replaces the
@@ -331,12 +331,7 @@ void history_add(struct history *history, const struct slotshare_counter_stat *s
     series->score += retention_score((uint64_t)refused + full_s, sent);
     history->victim = history->victim == series ? NULL : history->victim;
 
-    /* Keep the sample for the small charts, and advance the baseline. */
-    series->recent[history->samples % RECENT_SAMPLES] =
-        (struct recent){.sample = history->samples,
-                        .refused = refused,
-                        .in_use = stat->in_use,
-                        .cluster_in_use = stat->cluster_in_use};
+    /* Advance the baseline. */
     series->takes = stat->takes;
     series->refusals = stat->refusals;
 

@@ -3,8 +3,7 @@
 /**
  * The history of each limit, hour by hour for a week: this host's admitted and refused connections,
  * the longest wait, and how long the limit was full or delayed mail on any node that the list of
- * problems names. It also keeps the last minutes of each counter, for small charts. No limit
- * depends on it.
+ * problems names. No limit depends on it.
  *
  * The bridge's sampler adds a sample every few seconds. Memory is bounded: beyond HISTORY_COUNTERS
  * limits, it keeps those that delayed the most mail in the week, and then those with the most
@@ -14,8 +13,9 @@
 #include <jansson.h>
 #include <stdint.h>
 
+#include <slotshare/stat.h>
+
 #include "shm/monitor/health/list.h"
-#include "shm/monitor/snapshot.h"
 
 enum { HISTORY_HOURS = 168, HISTORY_COUNTERS = 1000, HISTORY_SAMPLE_MS = 5000 };
 
@@ -53,14 +53,6 @@ void history_store(struct history *history);
  * @return a new object; NULL: out of memory, or `history` is NULL
  */
 json_t *history_json(struct history *history, unsigned hours, const char *counter);
-
-/**
- * Convert the last minutes of the first counters of a snapshot to JSON: {"interval_ms": N,
- * "counters": {NAME: {"in_use": [...], "cluster_in_use": [...], "refused": [...]}}}. Samples start
- * with the oldest; null: none. "refused" counts since the previous one.
- * @return a new object, without counters if `history` is NULL; NULL: out of memory
- */
-json_t *history_recent_json(struct history *history, const struct snapshot *snapshot);
 
 /* For tests, with a clock of their own. They free() the history. */
 

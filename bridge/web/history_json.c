@@ -3,7 +3,7 @@
  * Convert the history of limits (history.c) to JSON for the status page, as history.h describes it.
  *
  * A *series* is the history of one counter. It has a ring with the hours of a week, which are
- * numbered from 1970, and a ring with its latest samples, which are numbered from 1.
+ * numbered from 1970.
  */
 #include <stdbool.h>
 #include <stdlib.h>
@@ -12,10 +12,6 @@
 #include "base/macros.h"
 #include "bridge/web/history_state.h"
 #include "shm/util/text.h"
-
-enum {
-    RECENT_COUNTERS = 100, /* the most counters of a snapshot that get small charts */
-};
 
 static json_t *hour_json(const struct hour *hour) {
     /* clang-format off */
@@ -127,50 +123,4 @@ json_t *history_json(struct history *history, unsigned hours, const char *counte
     free(sums);
     json_decref(by_hour);
     return json_pack("{s:I, s:o}", "since", (json_int_t)since, "counters", list);
-}
-
-/* Return a new object with one array for each small chart, the oldest sample first. A sample that
- * the series has missed, or an unknown value, is null. */
-static json_t *recent_samples_json(const struct history *history, const struct series *series) {
-    enum { IN_USE, CLUSTER_IN_USE, REFUSED, CHARTS };
-    json_t *list[CHARTS] = {json_array(), json_array(), json_array()};
-    const uint32_t last = history->samples;
-    const uint32_t first = last > RECENT_SAMPLES ? last - RECENT_SAMPLES + 1 : 1;
-
-    for (uint32_t i = first; i <= last; i++) {
-        const struct recent *recent = &series->recent[i % RECENT_SAMPLES];
-        const json_int_t value[CHARTS] = {[IN_USE] = recent->in_use,
-                                          [CLUSTER_IN_USE] = recent->cluster_in_use,
-                                          [REFUSED] = recent->refused};
-        for (size_t j = 0; j < CHARTS; j++) {
-            const bool is_known = recent->sample == i && value[j] >= 0;
-            (void)json_array_append_new(list[j], is_known ? json_integer(value[j]) : json_null());
-        }
-    }
-    return json_pack("{s:o, s:o, s:o}", "in_use", list[IN_USE], "cluster_in_use",
-                     list[CLUSTER_IN_USE], "refused", list[REFUSED]);
-}
-
-static void add_recent_samples_json(const struct history *history, const char *counter,
-                                    json_t *counters) {
-    char name[TEXT_ESCAPED(SLOTSHARE_COUNTER_MAX)];
-    const struct series *series = history_find_series(history, counter);
-
-    if (series != NULL) {
-        text_escape(name, sizeof name, series->name); /* a key must be UTF-8 */
-        (void)json_object_set_new(counters, name, recent_samples_json(history, series));
-    }
-}
-
-json_t *history_recent_json(struct history *history, const struct snapshot *snapshot) {
-    json_t *counters = json_object();
-
-    if (history != NULL) {
-        (void)pthread_mutex_lock(&history->lock);
-        for (size_t i = 0; i < snapshot->counters && i < RECENT_COUNTERS; i++) {
-            add_recent_samples_json(history, snapshot->counter[i].stat.name, counters);
-        }
-        (void)pthread_mutex_unlock(&history->lock);
-    }
-    return json_pack("{s:i, s:o}", "interval_ms", (int)HISTORY_SAMPLE_MS, "counters", counters);
 }

@@ -14,8 +14,6 @@
 
 enum { STORE_SAMPLES = 60 /* the history is stored after so many samples */ };
 
-enum { CLUSTER_USE_UNKNOWN = -1 };
-
 void history_lock_and_begin_sample(struct history *history, const struct problem_list *cluster) {
     (void)pthread_mutex_lock(&history->lock);
     history_begin_sample(history, (uint64_t)time(NULL));
@@ -58,10 +56,8 @@ void history_sample_counter(struct history *history, const struct slotshare_coun
  *   that counter has no series either, its next sample takes all of its totals as new. */
 static void add_remote_wait(struct history *history, const struct cluster_wait *wait,
                             const struct slotshare_explanation *found) {
-    struct slotshare_counter_stat stat = {.limit = found->counter[0].limit,
-                                          .cluster_in_use = CLUSTER_USE_UNKNOWN,
-                                          .waiting = 1,
-                                          .longest_wait_ms = wait->longest_ms};
+    struct slotshare_counter_stat stat = {
+        .limit = found->counter[0].limit, .waiting = 1, .longest_wait_ms = wait->longest_ms};
 
     memcpy(stat.name, found->counter[0].counter, sizeof stat.name);
     history_add(history, &stat);

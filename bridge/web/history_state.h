@@ -12,10 +12,7 @@
 #include "base/time_units.h"
 #include "bridge/web/history.h"
 
-enum {
-    RECENT_SAMPLES = 60,    /* the samples that each series keeps for the small charts */
-    SEEN_ENTRIES = 1 << 20, /* of history.seen */
-};
+enum { SEEN_ENTRIES = 1 << 20 }; /* of history.seen */
 
 /* A series stores the index of its counter in the segment with 1 added, so that 0 means unknown. */
 #define ENCODE_INDEX(index) ((index) + 1)
@@ -43,11 +40,6 @@ struct series {
     uint64_t added_hour;
     struct hour hour[HISTORY_HOURS]; /* by the number of the hour % HISTORY_HOURS */
     uint32_t encoded_index;          /* ENCODE_INDEX() of its counter, or INDEX_UNKNOWN */
-    struct recent {
-        uint32_t sample;            /* the number of the sample, from 1; 0: none */
-        uint32_t refused;           /* since the previous sample */
-        int in_use, cluster_in_use; /* negative: unknown */
-    } recent[RECENT_SAMPLES];       /* the latest samples, by their number % RECENT_SAMPLES */
 };
 
 struct history {
@@ -59,7 +51,7 @@ struct history {
     uint64_t first_s, latest_s; /* the times of the first and the latest sample; 0: there is none */
     uint64_t step_s;       /* between the last two samples; 0: they did not follow each other */
     struct series *victim; /* the series to replace next; NULL: not known */
-    uint32_t samples;      /* since the bridge has started, and so the number of the latest one */
+    uint32_t samples;      /* since the bridge has started */
 
     /* The longest waits on any node, for counters that the present sample has not reached yet. */
     struct cluster_wait {

@@ -12,7 +12,7 @@ const clean = text => String(text).replace(HIDDEN, "\ufffd");
 
 /* Make an element. Children are nodes, texts or arrays of them; false, null and undefined are left out. */
 function make(tag, attributes = {}, ...children) {
-  const drawn = ["svg", "path", "rect"].includes(tag);
+  const drawn = ["svg", "path"].includes(tag);
   const out = document.createElementNS(`http://www.w3.org/${drawn ? "2000/svg" : "1999/xhtml"}`, tag);
   for (const [name, value] of Object.entries(attributes)) out.setAttribute(name, clean(value));
   for (const child of children.flat(Infinity)) {

@@ -137,10 +137,6 @@ class Web(unittest.TestCase):
         self.assertEqual([m["name"] for m in found["members"]], ["mta1"])
         self.assertLessEqual({"started", "coordinator", "session"},
                              {e["event"] for e in found["events"]})
-        def in_history():
-            history = json.loads(self.get("/status.json")[2])["history"]["counters"]
-            return 3 in history.get("host:mx.example.com", {"in_use": []})["in_use"]
-        wait_for("history", in_history)
         status, kind, text = self.get("/")
         self.assertEqual((status, kind), (200, "text/html; charset=utf-8"))
         self.assertTrue(text.startswith("<!DOCTYPE html>") and text.endswith("</html>\n"))

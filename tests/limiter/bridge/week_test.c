@@ -150,26 +150,16 @@ static void keeps_the_busiest(void **state) {
     free(history);
 }
 
-/* The last readings are known of every counter, the hours only of limits. */
+/* Only the hours of limits are shown. */
 static void without_limit(void **state) {
     (void)state;
     struct history *history = history_open((struct history_storage){0});
-    struct counter_row row = {.stat = {.name = "free", .limit = -1, .takes = 1, .in_use = 1}};
-    const struct snapshot snapshot = {.counter = &row, .counters = 1};
+    const struct slotshare_counter_stat stat = {.name = "free", .limit = -1, .takes = 1};
     for (uint64_t i = 0; i < 3; i++) {
         history_begin_sample(history, BEGIN + 5 * i);
-        if (i != 1) {
-            history_add(history, &row.stat);
-        }
+        history_add(history, &stat);
     }
-    json_t *found = history_recent_json(history, &snapshot);
-    json_t *in_use =
-        json_object_get(json_object_get(json_object_get(found, "counters"), "free"), "in_use");
-    char *text = json_dumps(in_use, JSON_COMPACT);
-    assert_string_equal(text, "[1,null,1]");
-    free(text);
-    json_decref(found);
-    found = history_json(history, 24, "free");
+    json_t *found = history_json(history, 24, "free");
     assert_int_equal(json_array_size(json_object_get(found, "counters")), 0);
     json_decref(found);
     free(history);
