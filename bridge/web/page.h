@@ -19,7 +19,7 @@ void page_note_counter(const struct slotshare_counter_stat *stat, void *noted);
 /**
  * On any thread: collect what this host knows. With two empty texts, the page is the overview.
  * @param noted    the array of page_note_counter(), from the reading of this snapshot
- * @param status   as /status.json; the page becomes its owner
+ * @param status   as /status.json; the page becomes the only owner of all its parts
  * @param counter  a row or counter to open
  * @param find     a domain, or a part of a receiver's name
  * @return NULL: out of memory
