@@ -17,8 +17,8 @@
 #include "conf/base/name.h"
 #include "conf/check/senders.h"
 #include "shm/monitor/limit_command.h"
-#include "shm/monitor/senders/sentence.h"
 #include "shm/monitor/senders/title.h"
+#include "shm/monitor/sentence.h"
 #include "shm/util/json_fields.h"
 
 struct limit_facts {

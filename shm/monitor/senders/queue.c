@@ -12,8 +12,8 @@
 #include "base/time_units.h"
 #include "conf/base/local_user.h"
 #include "conf/overrides/pause_name.h"
-#include "shm/monitor/senders/sentence.h"
 #include "shm/monitor/senders/title.h"
+#include "shm/monitor/sentence.h"
 #include "shm/util/json_fields.h"
 
 struct held_mail {

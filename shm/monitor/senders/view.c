@@ -18,8 +18,8 @@
 #include "shm/monitor/pauses.h"
 #include "shm/monitor/senders/limit.h"
 #include "shm/monitor/senders/queue.h"
-#include "shm/monitor/senders/sentence.h"
 #include "shm/monitor/senders/title.h"
+#include "shm/monitor/sentence.h"
 #include "shm/monitor/suggested_command.h"
 #include "shm/util/json_fields.h"
 
