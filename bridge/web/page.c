@@ -17,6 +17,7 @@
 #include "shm/monitor/mail/table.h"
 #include "shm/monitor/pauses.h"
 #include "shm/monitor/receiver_limits.h"
+#include "shm/monitor/sentence.h"
 #include "shm/monitor/suggested_command.h"
 #include "shm/util/json_fields.h"
 
@@ -222,20 +223,18 @@ static bool mark_rows_of_hold(struct page *page, json_t *hold) {
     return applies;
 }
 
-/* Add an override of 0 in the form of an entry of `trouble`. */
+/* Return an override of 0 in the form of an entry of `trouble`. */
 static json_t *stop_json(const json_t *override) {
-    char cost[PROBLEM_PART_MAX] = "";
-    FILE *text = fmemopen(cost, sizeof cost - 1, "w");
+    struct sentence cost;
 
-    if (text != NULL) {
-        pause_write_circumstances(text, override);
-        (void)fclose(text);
+    if (sentence_begin(&cost)) {
+        pause_write_circumstances(cost.out, override);
     }
     return json_pack("{s:s, s:s, s:o}", "kind", "stop", "about", field_text(override, "counter"),
-                     "cost", text_to_json_string(cost));
+                     "cost", sentence_end(&cost));
 }
 
-/* List the pauses, the overrides of 0 and the drained hosts that concern the view. */
+/* List the pauses and the overrides of 0 that concern the view. */
 static void add_holds(struct page *page) {
     json_t *overrides = stopping_overrides_json(page->snapshot->handle);
     size_t i;
@@ -387,20 +386,14 @@ static void add_holders(struct page *page, const struct web_options *bridge) {
 static void add_explain_command(struct page *page, const struct segment_reader *segment) {
     const char *operand = page->of_hosts != NULL ? field_text(page->out, "domain")
                                                  : field_text(tightest_limit(page->out), "counter");
-    char *command = NULL;
-    size_t length;
-    FILE *text = *operand != '\0' ? open_memstream(&command, &length) : NULL;
-    if (text == NULL) {
-        return;
-    }
+    struct sentence command;
 
-    fputs("slotshare explain ", text);
-    text_shell_quote(text, operand);
-    suggested_command_write_segment(text, segment->name, segment->directory);
-    if (fclose(text) == 0) {
-        set(page->out, "explain", text_to_json_string(command));
+    if (*operand != '\0' && sentence_begin(&command)) {
+        fputs("slotshare explain ", command.out);
+        text_shell_quote(command.out, operand);
+        suggested_command_write_segment(command.out, segment->name, segment->directory);
+        set(page->out, "explain", sentence_end(&command));
     }
-    free(command);
 }
 
 /* Say in a word what happens to the mail of a view. */

@@ -15,14 +15,13 @@
  */
 #include "shm/monitor/limit_command.h"
 
-#include <stdlib.h>
 #include <string.h>
 
 #include "conf/base/name.h"
 #include "conf/base/sender.h"
 #include "shm/monitor/pauses.h"
+#include "shm/monitor/sentence.h"
 #include "shm/monitor/suggested_command.h"
-#include "shm/util/text.h"
 
 static struct slotshare_section names_of_counter(const struct name_parts *counter) {
     return (struct slotshare_section){.limit = counter->limit,
@@ -197,53 +196,28 @@ bool limit_command_write_end(FILE *out, const struct limit_subject *subject,
 
 /* ---- JSON ---- */
 
-/* A command that is written into memory. */
-struct draft {
-    FILE *out; /* NULL: out of memory */
-    char *text;
-    size_t length;
-};
-
-static bool draft_open(struct draft *draft) {
-    *draft = (struct draft){.text = NULL};
-    draft->out = open_memstream(&draft->text, &draft->length);
-    return draft->out != NULL;
-}
-
-/* Return the command as a new string; NULL: none was written. */
-static json_t *draft_close(struct draft *draft) {
-    const bool is_written = fclose(draft->out) == 0 && draft->length > 0;
-    json_t *command = is_written ? text_to_json_string(draft->text) : NULL;
-
-    free(draft->text);
-    return command;
-}
-
 static json_t *set_command_json(const struct limit_subject *subject, enum limit_direction direction,
                                 const char *number, const char *duration) {
-    struct draft draft;
-    if (!draft_open(&draft)) {
-        return NULL;
-    }
+    const enum limit_reach reach = limit_command_reach(subject, direction);
+    struct sentence command;
 
-    const enum limit_reach reach =
-        limit_command_write_set(draft.out, subject, direction, number, duration);
-    json_t *command = draft_close(&draft);
-    if (command == NULL) {
+    if (reach == LIMIT_REACH_NONE || !sentence_begin(&command)) {
         return NULL;
     }
-    return json_pack("{s:o, s:b}", "command", command, "wide", reach == LIMIT_REACH_SECTION);
+    (void)limit_command_write_set(command.out, subject, direction, number, duration);
+    return json_pack("{s:o, s:b}", "command", sentence_end(&command), "wide",
+                     reach == LIMIT_REACH_SECTION);
 }
 
 static json_t *end_command_json(const struct limit_subject *subject,
                                 enum slotshare_refusal refusal) {
-    struct draft draft;
-    if (!draft_open(&draft)) {
-        return NULL;
-    }
+    struct sentence command;
 
-    (void)limit_command_write_end(draft.out, subject, refusal);
-    return draft_close(&draft);
+    if (sentence_begin(&command)) {
+        (void)limit_command_write_end(command.out, subject, refusal);
+    }
+    json_t *text = sentence_end(&command);
+    return json_is_null(text) ? NULL : text;
 }
 
 json_t *limit_commands_json(const struct limit_subject *subject, enum slotshare_refusal refusal,
