@@ -18,6 +18,11 @@ static inline bool node_is_unreachable(const json_t *node) {
            field_equals(node, "state", NODE_STATE_NO_CONTACT);
 }
 
+/** Return what counts against a rate limit, by its breakdown (bridge/daemon/admin/quota_view.h). */
+static inline int64_t quota_used(const json_t *breakdown) {
+    return field_number(breakdown, "sent") + field_number(breakdown, "assumed");
+}
+
 /** Values of a change's `state` and of a reload's `result`. Programs compare them, so they never
  * change. */
 #define CHANGE_IN_FORCE "in force"

@@ -15,6 +15,7 @@
 #include "bridge/daemon/status/health_quota.h"
 #include "bridge/daemon/status/health_tables.h"
 #include "conf/base/sender.h"
+#include "shm/monitor/bridge_reply.h"
 #include "shm/monitor/senders/ranking.h"
 #include "shm/util/json_fields.h"
 
@@ -91,7 +92,7 @@ static json_int_t find_more_at(struct daemon *daemon, const json_t *quota, uint6
         return 0;
     }
 
-    const int64_t excess = field_number(quota, "sent") + field_number(quota, "assumed") - limit;
+    const int64_t excess = quota_used(quota) - limit;
     uint64_t left_ms = UINT64_MAX;
     uint32_t index;
     if (control_counter_lookup(daemon->control, field_text(quota, "counter"), &index) ==

@@ -16,6 +16,7 @@
 #include "base/time_units.h"
 #include "conf/base/name.h"
 #include "conf/check/senders.h"
+#include "shm/monitor/bridge_reply.h"
 #include "shm/monitor/limit_command.h"
 #include "shm/monitor/senders/title.h"
 #include "shm/monitor/sentence.h"
@@ -63,7 +64,7 @@ static void find_usage(struct limit_facts *facts) {
     facts->limit = here->limit;
     facts->used = here->in_use;
     if (facts->quota != NULL) {
-        facts->used = field_number(facts->quota, "sent") + field_number(facts->quota, "assumed");
+        facts->used = quota_used(facts->quota);
     }
 
     const int64_t unused = MAX(facts->limit - facts->used, 0);

@@ -13,6 +13,7 @@
 #include "conf/overrides/pause_name.h"
 #include "include/private/pauses.h"
 #include "shm/monitor/admin_client.h"
+#include "shm/monitor/bridge_reply.h"
 #include "shm/monitor/health/list.h"
 
 enum { BRIDGE_TIMEOUT_MS = 2000 }; /* the status page waits on a thread that has other work, too */
@@ -133,8 +134,7 @@ static void rank_by_usage_of_cluster(struct sender_survey *survey) {
 
     survey->ranking.count = 0;
     json_object_foreach(survey->counters, counter, entry) {
-        const json_t *quota = json_object_get(entry, "quota");
-        const int64_t used = field_number(quota, "sent") + field_number(quota, "assumed");
+        const int64_t used = quota_used(json_object_get(entry, "quota"));
         if (counter_is_of_sender(counter)) {
             sender_ranking_offer(&survey->ranking, counter, used);
             continue;

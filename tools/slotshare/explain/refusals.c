@@ -4,6 +4,7 @@
 
 #include <string.h>
 
+#include "shm/monitor/bridge_reply.h"
 #include "tools/slotshare/quota_breakdown.h"
 
 static bool is_shared_quota(const struct findings *facts, const struct slotshare_limit *limit) {
@@ -66,8 +67,7 @@ void explain_find_refusals(slotshare *handle, struct findings *facts) {
 
         const json_t *quota = facts->quota[i];
         if (quota != NULL && is_shared_quota(facts, limit)) {
-            limit->cluster_in_use =
-                (int)(field_number(quota, "sent") + field_number(quota, "assumed"));
+            limit->cluster_in_use = (int)quota_used(quota);
         }
         facts->refusal[i] = slotshare_explain_refusal(handle, &facts->why, i, facts->recipients);
     }
