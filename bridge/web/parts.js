@@ -93,9 +93,9 @@ function shortened(name, rows, draw, {unsent = 0, always = 0} = {}) {
 }
 
 /* Show a command and a button that copies it. A line breaks between its words, and not after a hyphen. */
-const copyable = (command, label = "Copy") => make("span", {},
+const copyable = command => make("span", {},
   make("code", {}, command.split(/( )/).map(word => word === " " ? word : make("span", {}, word))), " ",
-  make("button", {type: "button", "data-copy": "", "aria-label": `${label}: ${command}`}, label));
+  make("button", {type: "button", "data-copy": "", "aria-label": `Copy: ${command}`}, "Copy"));
 
 /* ---- numbers and times ---- */
 

@@ -179,7 +179,7 @@ struct sorting {
     bool delaying_first; /* counters that delay mail come first */
 };
 
-int view_compare(const struct view_column *column, const void *a, const void *b) {
+static int view_compare(const struct view_column *column, const void *a, const void *b) {
     if (view_column_is_text(column)) {
         return strcmp(view_cell_text(column, a), view_cell_text(column, b));
     }

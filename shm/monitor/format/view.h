@@ -87,9 +87,6 @@ int64_t view_cell_number(const struct view_column *column, const void *row);
 const char *view_cell_text(const struct view_column *column, const void *row);
 bool view_column_is_text(const struct view_column *column);
 
-/** Compare two rows by a column, to sort numbers from high to low, and texts from a to z. */
-int view_compare(const struct view_column *column, const void *a, const void *b);
-
 /** Print a cell with spaces up to this width: before a number, after a text. Unprintable characters
  * become '?', an empty text "-". Not for VIEW_USE. row: NULL: print the title */
 void view_print_padded(const struct view_column *column, const void *row, int width, char *out,
@@ -118,8 +115,9 @@ const void **view_list_rows(const struct snapshot *snapshot, enum view_name name
 
 /**
  * Sort a list from view_list_rows().
- * @param column  to sort by, as view_compare(). Equal rows are sorted by the first column, and then
- *                keep their order. In their initial order, counters that delay mail are first
+ * @param column  to sort by: numbers from high to low, and texts from a to z. Equal rows are sorted
+ *                by the first column, and then keep their order. In their initial order, counters
+ *                that delay mail are first
  * @param reverse in the opposite order
  */
 void view_sort(const struct view *view, const void **list, size_t count, size_t column,

@@ -12,9 +12,9 @@
  *     CAUSE  separates a verdict, such as "mail WAITS", from its cause
  *     "\t"   precedes a command that the operator can paste
  *
- * The *decisive* limit is the one that the library names as its reason to admit or refuse the mail.
- * A *row* is an entry of the table of mail (shm/monitor/mail/table.h), which has each limit's
- * queue.
+ * The *decisive* limit is the one that the library names as its reason to admit or refuse the mail,
+ * unless the usage of the cluster shows another (refusals.h). A *row* is an entry of the table of
+ * mail (shm/monitor/mail/table.h), which has each limit's queue.
  */
 
 #include "conf/base/name.h"

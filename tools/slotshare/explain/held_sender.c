@@ -17,7 +17,7 @@
 #include "conf/base/parser.h"
 #include "conf/base/sender.h"
 #include "shm/monitor/mail/table.h"
-#include "shm/monitor/suggested_command.h"
+#include "tools/slotshare/explain/advice.h"
 #include "tools/slotshare/explain/explain.h"
 
 /* section_matches_name() takes NULL for a name that is not known. That matches only a section
@@ -126,5 +126,5 @@ void explain_write_sender_at_limit(FILE *line, const struct findings *facts) {
     }
 
     fputs("\nall such senders:\tslotshare status", line);
-    suggested_command_write_segment(line, facts->client->name, facts->client->directory);
+    explain_write_segment_options(line, facts);
 }
