@@ -25,7 +25,12 @@
 
 enum { CANDIDATES_MAX = 3 };
 
-enum evidence { EVIDENCE_NONE, EVIDENCE_LISTED, EVIDENCE_MAIL };
+enum evidence {
+    EVIDENCE_NONE,
+    EVIDENCE_LISTED,
+    EVIDENCE_PAUSED_ADDRESS, /* mail waits under its address, with or without a login */
+    EVIDENCE_MAIL,
+};
 
 struct candidate {
     char sender[SLOTSHARE_SENDER_MAX + 1];  /* as the library names its mail: see local_user.h */
@@ -360,7 +365,7 @@ static json_t *remark_json(const struct sender_survey *survey, const struct cand
     if (json_array_size(json_object_get(candidate->out, "limits")) == 0) {
         return json_string("no limit for senders applies to this name, so its mail is not counted");
     }
-    if (candidate->evidence == EVIDENCE_MAIL) {
+    if (candidate->evidence >= EVIDENCE_PAUSED_ADDRESS) {
         return json_null();
     }
     if (!has_own_limit) {
@@ -368,6 +373,10 @@ static json_t *remark_json(const struct sender_survey *survey, const struct cand
     }
     if (candidate->evidence == EVIDENCE_LISTED || json_array_size(survey->gaps) > 0) {
         return json_string("no mail of this name is known to count now");
+    }
+    if (*candidate->envelope != '\0') {
+        return json_string("no mail of this name counts now: it has sent none lately, is misspelt, "
+                           "or its mail counts for another login or a local user");
     }
     return json_string("no mail of this name counts now: it has sent none lately, or is misspelt");
 }
@@ -381,7 +390,10 @@ static void describe_candidate(const struct sender_survey *survey, struct candid
     add_pauses(survey, candidate->envelope, /* is_envelope = */ true, pauses);
 
     bool has_own_limit = false;
-    bool has_mail = field_number(queue, "held") > 0 && !field_is_true(queue, "shared");
+    const bool has_queue = field_number(queue, "held") > 0;
+    const bool waits_by_address =
+        has_queue && *candidate->envelope != '\0' && json_array_size(pauses) > 0;
+    bool has_mail = has_queue && !field_is_true(queue, "shared") && !waits_by_address;
     size_t i;
     const json_t *limit;
     json_array_foreach(limits, i, limit) {
@@ -392,12 +404,14 @@ static void describe_candidate(const struct sender_survey *survey, struct candid
     }
     if (has_mail) {
         candidate->evidence = EVIDENCE_MAIL;
+    } else if (waits_by_address) {
+        candidate->evidence = EVIDENCE_PAUSED_ADDRESS;
     }
 
     candidate->out = sender_json(candidate->counted, limits);
     /* clang-format off */
     (void)json_object_update_new(candidate->out, json_pack("{s:b, s:o, s:o, s:o}",
-        "seen", has_mail,
+        "seen", has_mail || waits_by_address,
         "remark", remark_json(survey, candidate, has_own_limit),
         "pauses", pauses,
         "queue", queue));
@@ -416,16 +430,13 @@ static bool has_counter(const json_t *sender, const char *counter) {
     return false;
 }
 
-/* Return whether a user's number has only mail that is shown already under its name, or a paused
- * address only mail that is shown under its login. */
-static bool repeats_first_sender(const json_t *chosen, const struct candidate *candidate) {
+/* Return whether a user's number has only mail that is shown already under its name. */
+static bool repeats_named_user(const json_t *chosen, const struct candidate *candidate) {
     const json_t *named = json_array_get(chosen, 0);
     size_t i;
     const json_t *limit;
 
-    const bool is_paused_address = sender_kind_of(candidate->sender) == SENDER_ADDRESS &&
-                                   json_array_size(json_object_get(candidate->out, "pauses")) > 0;
-    if (named == NULL || (*candidate->number == '\0' && !is_paused_address)) {
+    if (named == NULL || *candidate->number == '\0') {
         return false;
     }
     json_array_foreach(json_object_get(candidate->out, "limits"), i, limit) {
@@ -447,7 +458,7 @@ static json_t *choose_candidates(struct candidates *all) {
     for (size_t i = 0; i < all->count; i++) {
         const struct candidate *each = &all->each[i];
         const bool is_meant = strongest == EVIDENCE_NONE ? i == 0 : each->evidence == strongest;
-        if (is_meant && !repeats_first_sender(chosen, each)) {
+        if (is_meant && !repeats_named_user(chosen, each)) {
             (void)json_array_append(chosen, each->out);
         }
         json_decref(each->out);

@@ -187,7 +187,7 @@ class ThreeHosts(Case):
             for node in first, second, third:
                 wait_for("the list", lambda node=node: [row[1:] for row in listed(answer(node)["senders"])] == [
                     (88, "mta2", "mta3"), (30, "mta3"), (3, "mta3"), (2, "mta3")] and not answer(node)["gaps"])
-                self.assertRegex(text(node, "root"), r"^sender   local user root on mta2, mta3\nlimit    each: 88 of 200 .* 112 left;")
+                self.assertRegex(text(node, "root"), r"^sender   local user root, counted on mta2, mta3\nlimit    each: 88 of 200 .* 112 left;")
                 self.check_frees_after_an_hour(node, "root", before, after)
                 self.assertEqual(figures(node, LONG), [(3, 197)])
                 self.assertEqual([figures(node, name) for name in ("bakery", "uid:bakery")], [[(2, 198)]] * 2)
@@ -226,6 +226,14 @@ class ThreeHosts(Case):
             with reporting(os.path.join(node.directory, node.segment), row):
                 wait_for("the queue", lambda: sender(node, "login:bob@shop.example")["queue"]["held"] is not None)
                 self.assertEqual(sender(node, "bob@shop.example")["queue"]["held"], 3)
+
+    def test_paused_mail_of_an_address_without_usage_can_be_of_its_login(self):
+        with hosts(1) as [node]:
+            node.ask("pause", "--from", "bob@shop.example")
+            row = {"name": "limit:pause:from:bob@shop.example,sender:from:bob@shop.example", "queued": 3, "recipients": 3, "oldest_s": 9}
+            with reporting(os.path.join(node.directory, node.segment), row):
+                wait_for("the queue", lambda: sender(node, "login:bob@shop.example")["queue"]["held"] is not None)
+                self.assertEqual([each["kind"] for each in answer(node, "bob@shop.example")["senders"]], ["login", "address"])
 
     def test_it_says_what_it_does_not_know(self):
         with hosts(3) as (first, second, _):

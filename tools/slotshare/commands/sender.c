@@ -50,13 +50,16 @@ static void print_sentence(const char *label, const char *text) {
     }
 }
 
-/* Return a new string such as "local user web1 on mta1". */
+/* Return a new string such as "local user web1, counted on mta1". A drained host has handed its
+ * usage to another, so mail need not count where it was sent. */
 static json_t *heading_of(const json_t *sender) {
+    const json_t *hosts = json_object_get(sender, "hosts");
     struct sentence heading;
 
     if (sentence_begin(&heading)) {
         fputs(field_text(sender, "title"), heading.out);
-        sender_write_hosts(heading.out, json_object_get(sender, "hosts"));
+        fputs(json_array_size(hosts) > 0 ? ", counted" : "", heading.out);
+        sender_write_hosts(heading.out, hosts);
     }
     return sentence_end(&heading);
 }
