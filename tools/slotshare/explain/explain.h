@@ -126,10 +126,9 @@ const json_t *explain_find_sender_at_limit(const struct findings *facts, slotsha
 /** The sender in an identity is a login, unless it has a prefix. Replace it by the envelope
  * sender or the local user of the same name if there is stronger evidence that this one is in
  * use, and then print a note on stderr.
- * @param snapshot  must have all counters
- * @param text      the option --sender */
-void explain_choose_sender(const struct snapshot *snapshot, const struct conf *conf,
-                           const char *text, char identity[SLOTSHARE_BINDING_MAX + 1]);
+ * @param text  the option --sender */
+void explain_choose_sender(const struct bridge_client *client, const char *text,
+                           char identity[SLOTSHARE_BINDING_MAX + 1]);
 
 /** Return this host's mail in the row of a counter, added up over all source addresses. */
 struct mail_figures explain_mail_of_this_host(const struct findings *facts, const char *counter);

@@ -103,6 +103,10 @@ const json_t *explain_find_sender_at_limit(const struct findings *facts, slotsha
             row_surely_lacks_mail_for_receiver(facts, row)) {
             continue;
         }
+        if (facts->local_mail.held_by_senders > 0 &&
+            explain_mail_of_this_host(facts, field_text(row, "name")).queued == 0) {
+            continue; /* the answer is about mail that waits on this host */
+        }
         for (size_t k = 0; k < facts->conf->limits; k++) {
             if (row_shows_full_limit(facts, row, &facts->conf->limit[k], handle)) {
                 return row;

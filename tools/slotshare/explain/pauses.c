@@ -3,6 +3,7 @@
 #include "tools/slotshare/explain/pauses.h"
 
 #include <inttypes.h>
+#include <strings.h>
 
 #include "conf/base/sender.h"
 #include "shm/monitor/pauses.h"
@@ -15,6 +16,13 @@ static bool holds_mail_in_question(const struct findings *facts, const struct pa
         if (pause_names_equal(&of_limit, name)) {
             return true;
         }
+    }
+
+    /* A pause of a whole [limit] has its name, and holds all of its mail. */
+    const char *section =
+        explain_details_of_limit(facts, explain_decisive_limit(facts))->section.limit;
+    if (name->kind == PAUSE_TO && explain_asks_about_counter(facts) && !facts->is_behind_relay) {
+        return strcasecmp(name->value, section) == 0;
     }
     return name->kind == PAUSE_ALL;
 }
