@@ -257,6 +257,18 @@ static int see_member(const struct slotshare_member_stat *member, void *arg) {
     return 0;
 }
 
+/* A stale mark would keep the counter's usage out of all reports to the other members. */
+PLACE_TEST(a_new_bridge_forgets_what_was_contended, clustered) {
+    struct control *control = bridge_open(place);
+    const uint32_t index = find_counter(control, "host:two");
+    assert_true(control_pin_counter(control, index, "host:two"));
+    control_set_contended(control, index, true);
+    bridge_close(control);
+
+    (void)bridge_open(place);
+    assert_int_equal(stat_of(place_watch(place), "host:two").contended, 0);
+}
+
 PLACE_TEST(a_cluster, clustered) {
     struct control *control = bridge_open(place);
     slotshare *watch = place_watch(place);
@@ -333,7 +345,7 @@ PLACE_TEST(a_host_that_leaves_forgets_the_totals_of_its_cluster, clustered) {
     assert_int_equal(control_convert_to_single_host(control, conf, &usage_known, place->error,
                                                     sizeof place->error),
                      SLOTSHARE_OK);
-    control_close(control);
+    bridge_close(control);
     assert_false(segment_of(watch).clustered);
     assert_int_equal(explain(watch, NULL, NULL, "two").counter[0].cluster_in_use, 0);
 }
