@@ -345,7 +345,7 @@ PLACE_TEST(a_host_that_leaves_forgets_the_totals_of_its_cluster, clustered) {
     assert_int_equal(control_convert_to_single_host(control, conf, &usage_known, place->error,
                                                     sizeof place->error),
                      SLOTSHARE_OK);
-    bridge_close(control);
+    control_close(control);
     assert_false(segment_of(watch).clustered);
     assert_int_equal(explain(watch, NULL, NULL, "two").counter[0].cluster_in_use, 0);
 }
