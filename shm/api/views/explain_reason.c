@@ -12,7 +12,11 @@
 #include <inttypes.h>
 #include <stdio.h>
 
+#include "base/macros.h"
 #include "shm/api/readonly_view.h"
+
+/* With parts of 1, Postfix limits its concurrency for each recipient, and not for each domain. */
+enum { POSTFIX_LEAST_PART = 2 };
 
 /* The sentence that is being written, and its subject. */
 struct sentence {
@@ -186,9 +190,11 @@ static void describe_refusal(struct sentence *out, enum slotshare_refusal refusa
     case SLOTSHARE_REFUSAL_RECIPIENTS:
         WRITE(out,
               "the message has %u recipients, but the limit allows only %d within %u s: send it to "
-              "fewer at a time (Postfix: default_destination_recipient_limit = %d; Exim: "
+              "fewer at a time (Postfix: default_destination_recipient_limit = %d%s; Exim: "
               "SLOTSHARE_MAX_RCPT = %d; Haraka: always_split)",
-              out->facts->events, limit->limit, limit->seconds, limit->limit, limit->limit);
+              out->facts->events, limit->limit, limit->seconds,
+              MAX(limit->limit, POSTFIX_LEAST_PART),
+              limit->limit < POSTFIX_LEAST_PART ? ", and a limit of as many" : "", limit->limit);
         break;
     case SLOTSHARE_REFUSAL_FULL:
     case SLOTSHARE_REFUSAL_SHARE:

@@ -49,6 +49,29 @@ class RecipientLimitsTest(Case):
         mailserver.load_limits(file)
         eventually("the second message", lambda: self.call(*send)[0] == 0)
 
+    def test_an_override_fails_the_check_and_splits_no_mail(self):
+        self.make_segment(LIMITS)
+        override = ("--limit", "relay", "--rate", "recipients")
+        command = load("postfix")
+        command.services = lambda: {"smtp/unix": "unix - - y - - smtp"}
+        command.postconf = lambda *_: "5"
+        with unittest.mock.patch.dict(os.environ, SLOTSHARE_DIR=self.folder):
+            self.assertEqual(self.call(SLOTSHARE, "override", "set", *override, "2", "--for", "1h")[0], 0)
+            (problem,), _ = command.recipient_risk("")
+            self.assertRegex(problem, "^until an override ends .* only 2 recipients .*default_destination_recipient_limit=2")
+            self.assertEqual(command.part_size(""), 14)
+
+            self.assertEqual(self.call(SLOTSHARE, "override", "clear", *override)[0], 0)
+            self.assertEqual(command.recipient_risk(""), ([], []))
+
+    def test_postfix_is_not_told_to_send_to_one_recipient(self):
+        command = load("postfix")
+        command.services = lambda: {"smtp/unix": "unix - - y - - smtp"}
+        command.postconf = lambda *_: "50"
+        command.limits_of_recipients = lambda _: RecipientLimits([1], [])
+        (problem,), _ = command.recipient_risk("")
+        self.assertRegex(problem, "let that limit admit 2, [^;]*$")
+
     def test_a_pushed_limit_needs_senders_although_the_file_has_none(self):
         self.make_segment(LIMITS)
         with unittest.mock.patch.dict(os.environ, SLOTSHARE_DIR=self.folder):

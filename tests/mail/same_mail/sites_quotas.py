@@ -131,6 +131,30 @@ def more_recipients_than_a_rate(t):
     t.finish()
 
 
+@site(*POSTFIX)
+def override_below_a_message(t):
+    """A message that is too large for an override leaves when that ends, or when Postfix gets the advised size of parts, and not
+    only at Postfix's next attempt."""
+    t.receiver("mx.one.example", "one.example", message_s=0)
+    t.options.nodes = 1
+    t.limit(host="mx.one.example", recipients=(100, 1))
+    t.start(minimal_backoff_time="1h", maximal_backoff_time="1h", queue_run_delay="1h")
+    run = t.servers[0].host.run
+    override = ("--host", "mx.one.example", "--rate", "recipients")
+    if t.with_slotshare:
+        run("slotshare", "override", "set", *override, "2", "--for", "1h")
+
+    large = t.send([(SENDER, people(7, name=name)) for name in "ab"])
+    t.until_arrived(t.send([(SENDER, people(2, name="c"))]), "a smaller message has arrived")
+    if t.with_slotshare:
+        t.until("both are deferred", lambda: run("mailq").count("has 7 recipients") == 2)
+        t.until("status warns", lambda: "has 7 recipients" in run("sh", "-c", "slotshare status; true"))
+        t.require("until an override ends" in run("sh", "-c", "slotshare postfix check || true"), "check does not name the override")
+        run("slotshare", "override", "clear", *override)
+    t.until_arrived(large, "the large messages have arrived")
+    t.finish()
+
+
 def limit_each_sender(t):
     t.limit(per="sender", scope=False, recipients=(10, 86400))
 

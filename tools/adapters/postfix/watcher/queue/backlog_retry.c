@@ -31,6 +31,7 @@
 #include "tools/adapters/postfix/watcher/queue/flush.h"
 #include "tools/adapters/postfix/watcher/queue/listing.h"
 #include "tools/adapters/postfix/watcher/queue/obstacles.h"
+#include "tools/adapters/postfix/watcher/queue/oversized.h"
 #include "tools/adapters/postfix/watcher/queue/queue.h"
 #include "tools/adapters/postfix/watcher/queue/retries.h"
 
@@ -356,6 +357,7 @@ bool backlog_tick(void) {
         backlog_settle();
         retry_mail_that_limits_admit();
         search_for_smaller_messages();
+        oversized_retry_what_fits();
         listing_start_if_due();
         due_at = now + PASS_EVERY_MS;
     }

@@ -86,8 +86,9 @@ struct equal_hosts {
 void backlog_add(const char *queue_id, int64_t born_at, const struct route *route,
                  const struct equal_hosts *equal, unsigned recipients, bool is_aborted);
 
-/** Warn of a message with more recipients than a limit ever admits, while listings show it. */
-void listing_warn_of_oversized_message(const char *queue_id, const char *reason);
+/** Note a message with more recipients than a limit of its route ever admits (oversized.c). */
+void oversized_add(const char *queue_id, const struct route *route, unsigned recipients,
+                   const char *reason);
 
 /** How near the waiting mail is to keeping other mail out of Postfix's active queue. */
 enum pressure {

@@ -1,0 +1,113 @@
+/* SPDX-License-Identifier: MIT */
+/* Warn while a message with more recipients than a limit ever admits is queued, and retry it when
+ * that limit has risen, or Postfix was reloaded and may now send it in parts. Such a message is not
+ * in the backlog (backlog.h), where it would never leave the head of its line. */
+#include "tools/adapters/postfix/watcher/queue/oversized.h"
+
+#include <stdio.h>
+
+#include "tools/adapters/lib/service/events.h"
+#include "tools/adapters/postfix/watcher/base/problems.h"
+#include "tools/adapters/postfix/watcher/queue/flush.h"
+#include "tools/adapters/postfix/watcher/queue/table.h"
+
+enum {
+    MESSAGES_MAX = 1000,  /* further ones wait for Postfix's own retry */
+    CHECK_EVERY_MS = 3000 /* also the time that Postfix gets to defer a message */
+};
+
+struct oversized {
+    struct keyed keyed; /* by the queue ID */
+    char queue_id[QUEUE_ID_BYTES];
+    char service[SERVICE_BYTES], sender[SENDER_BYTES], domain[NAME_BYTES], host[NAME_BYTES];
+    unsigned recipients;
+    bool is_before_reload; /* Postfix was reloaded after the refusal */
+    int64_t refused_at;
+    int64_t seen_at; /* when it was last known to be queued */
+};
+
+static struct table messages;
+
+void oversized_add(const char *queue_id, const struct route *route, unsigned recipients,
+                   const char *reason) {
+    const uint64_t key = table_key(0, queue_id);
+    struct oversized *message = table_count(&messages) < MESSAGES_MAX
+                                    ? table_find_or_add(&messages, key, sizeof *message)
+                                    : table_find(&messages, key);
+
+    problem_set(PROBLEM_RECIPIENTS, "%s: %s", queue_id, reason);
+    if (message == NULL) {
+        return;
+    }
+
+    (void)snprintf(message->queue_id, sizeof message->queue_id, "%s", queue_id);
+    (void)snprintf(message->service, sizeof message->service, "%s", route->service);
+    (void)snprintf(message->sender, sizeof message->sender, "%s", route->sender);
+    (void)snprintf(message->domain, sizeof message->domain, "%s", route->domain);
+    (void)snprintf(message->host, sizeof message->host, "%s", route->host);
+    message->recipients = recipients;
+    message->is_before_reload = false;
+    message->refused_at = now;
+    message->seen_at = now;
+}
+
+void oversized_note_message(const struct listed_message *listed) {
+    if (listed->is_held || table_count(&messages) == 0) {
+        return;
+    }
+
+    struct oversized *message = table_find(&messages, table_key(0, listed->queue_id));
+    if (message != NULL) {
+        message->seen_at = now;
+    }
+}
+
+void oversized_end_listing(int64_t began_at) {
+    TABLE_FOREACH(struct oversized, message, &messages) {
+        if (message->seen_at < began_at) {
+            table_delete(&messages, message);
+        }
+    }
+    if (table_count(&messages) == 0) {
+        problem_clear(PROBLEM_RECIPIENTS);
+    }
+}
+
+void oversized_note_postfix_reload(void) {
+    TABLE_FOREACH(struct oversized, message, &messages) {
+        message->is_before_reload = true;
+    }
+}
+
+static bool may_fit_now(const struct oversized *message) {
+    if (message->is_before_reload) {
+        return true;
+    }
+
+    struct route route;
+    route_init_and_read_limits(&route, message->service, message->sender, message->domain,
+                               message->host, message->recipients);
+    return route.result == SLOTSHARE_OK &&
+           route_max_recipients(&route, message->recipients) == message->recipients;
+}
+
+void oversized_retry_what_fits(void) {
+    static int64_t due_at;
+    if (now < due_at) {
+        return;
+    }
+
+    TABLE_FOREACH(struct oversized, message, &messages) {
+        if (now - message->refused_at < CHECK_EVERY_MS || !may_fit_now(message)) {
+            continue;
+        }
+        if (!flush_has_room()) {
+            return; /* go on in the next pass */
+        }
+
+        flush_message(message->queue_id);
+        table_delete(&messages, message);
+        backlog_expect_more_deferrals(); /* for a listing, which ends the warning */
+    }
+    due_at = now + CHECK_EVERY_MS;
+}
