@@ -75,6 +75,11 @@ void logins_update_warning(void) {
     events_set_timer(&timer, UPDATE_EVERY_MS);
 }
 
+void logins_forget_loss(void) {
+    last.loss = LOSS_NONE;
+    logins_update_warning();
+}
+
 void logins_check_job(const struct request *request) {
     if (request->loss == LOSS_NONE) {
         return;

@@ -12,7 +12,6 @@
 #include "base/macros.h"
 #include "shm/util/text.h"
 #include "tools/adapters/lib/service/events.h"
-#include "tools/adapters/postfix/watcher/base/problems.h"
 #include "tools/adapters/postfix/watcher/base/settings.h"
 #include "tools/adapters/postfix/watcher/queue/queue.h"
 #include "tools/lib/children.h"
@@ -49,23 +48,17 @@ pid_t postfix_find_daemon(pid_t master, const char *const *names) {
     return 0;
 }
 
-void lifetimes_detect_qmgr_restart(pid_t master) {
+bool lifetimes_detect_qmgr_restart(pid_t master) {
     enum { EVERY_MS = 1000 };
     static const char *const names[] = {"qmgr", "oqmgr", NULL};
     static int64_t due_at;
 
     if (now < due_at) {
-        return;
+        return false;
     }
     due_at = now + EVERY_MS;
 
     const bool has_ended = manager.pid != 0 && kill(manager.pid, 0) != 0 && errno == ESRCH;
-    if (has_ended) {
-        /* The reload may have removed the cause of lost logins (deliveries/logins.c). If not, the
-         * next such message brings the warning back. */
-        problem_clear(PROBLEM_LOGINS);
-    }
-
     if (manager.pid == 0 || has_ended) {
         /* A new queue manager can have read a main.cf that the watcher is still to load. */
         const pid_t pid = settings_have_changed() ? 0 : postfix_find_daemon(master, names);
@@ -73,6 +66,7 @@ void lifetimes_detect_qmgr_restart(pid_t master) {
                                          .lifetime_s = settings->lifetime_s,
                                          .notice_lifetime_s = settings->notice_lifetime_s};
     }
+    return has_ended;
 }
 
 int64_t lifetimes_of_mail_s(void) {

@@ -26,8 +26,9 @@ bool next_hops_is_paused(uint64_t id);
  * @return its pid; 0: none runs, or /proc hides it */
 pid_t postfix_find_daemon(pid_t master, const char *const *names);
 
-/** Notice when the queue manager among the children of this process has been replaced. */
-void lifetimes_detect_qmgr_restart(pid_t master);
+/** Notice when the queue manager among the children of this process has been replaced.
+ * @return true, once: the one that was known has ended */
+bool lifetimes_detect_qmgr_restart(pid_t master);
 
 /** Return the lifetime in main.cf, or that of the running queue manager if it is shorter. */
 int64_t lifetimes_of_mail_s(void);
