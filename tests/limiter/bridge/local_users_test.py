@@ -87,6 +87,16 @@ class LocalUsers(unittest.TestCase):
         self.type(self.begin(Cluster.LIMITS)[0], "pause --from uid:1000 --wait 120")
         self.expect_held(True, False, True, True)
 
+    def test_a_user_without_a_name_in_mail_is_not_called_paused_on_other_hosts(self):
+        """A name of this length counts by its number, as that of a directory's user does."""
+        name = "d" * 49
+        first = self.begin(Cluster.LIMITS, ({name: 1000}, {name: 1005}, {}))[0]
+        answer = json.loads(self.type(first, f"pause --from {name} --wait 120 --json", FULL))
+        self.assertEqual([[(gap["cause"], gap["command"]) for gap in host["gaps"]] for host in answer["hosts"]],
+                         [[], *[[("by-number", f"id -u -- {name}")]] * 2])
+        self.assertFalse(self.leaves(first, 1000, wait=0))
+        self.type(first, f"resume --from {name} --wait 120")
+
     def test_a_pause_holds_a_deleted_user_and_not_the_next_one(self):
         first = self.begin(Cluster.LIMITS)[0]
         self.type(first, "pause --from web1 --wait 120")

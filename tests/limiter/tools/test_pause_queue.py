@@ -4,6 +4,7 @@
 """What the answer of `pause` does with the queue. A script beside a copy of the program stands in for Postfix's."""
 import json
 import os
+import re
 import shutil
 import subprocess
 import unittest
@@ -16,17 +17,20 @@ from test_pause import BOB, PauseCase
 
 
 class Queue(PauseCase):
-    def pause(self, who, *queued):
-        """Return the answer, and what it had when the queue was read."""
+    def setUp(self):
+        super().setUp()
         self.begin()
+
+    def pause(self, who, *queued, prefix=()):
+        """Return the answer, and what it had when the queue was read."""
         answer, earlier, script = (Path(self.path(name)) for name in ("answer", "earlier", "slotshare-postfix"))
         mail = json.dumps({"mail": [{"sender": sender, "envelope": "", "count": 1} for sender in queued]})
         script.write_text(f"#!/bin/sh\ncp '{answer}' '{earlier}'\ncat <<'END'\n{mail}\nEND\n", "utf-8")
         script.chmod(0o755)
 
         with reporting(self.path("slotshare")), answer.open("w") as output:
-            subprocess.run([shutil.copy(SLOTSHARE, self.path("slotshare")), "pause", "--from", who], stdout=output, check=True,
-                           env=os.environ | {"SLOTSHARE_DIR": self.folder, "LD_LIBRARY_PATH": f"{BUILD}/lib"})
+            subprocess.run([*prefix, shutil.copy(SLOTSHARE, self.path("slotshare")), "pause", "--from", who], stdout=output,
+                           check=True, env=os.environ | {"SLOTSHARE_DIR": self.folder, "LD_LIBRARY_PATH": f"{BUILD}/lib"})
         return answer.read_text("utf-8"), earlier.read_text("utf-8")
 
     def test_the_pause_is_printed_before_the_queue_is_read(self):
@@ -43,6 +47,19 @@ class Queue(PauseCase):
         answer, _ = self.pause("*@xn--bcher-kva.example", "bob@bücher.example", "bob@bächer.example")
         self.assertIn("1 queued here", answer)
         self.assertIn("delete --sender '*@bücher.example'", answer)
+
+    def test_a_user_that_counts_by_number_is_deleted_by_name(self):
+        """A long name counts as that of a directory's user does. The pause keeps its first number, which is then another user's."""
+        name = "d" * 49
+        prefix = ["unshare", "--map-current-user", "--keep-caps", "--mount", "sh", "-c",
+                  'mount --bind "$0" /etc/passwd && exec "$@"', self.write("passwd", "")]
+        if subprocess.run([*prefix, "true"], check=False).returncode != 0:
+            self.skipTest("no user namespaces")
+
+        for number in 2001, 2002:
+            self.write("passwd", f"{name}:x:{number}:100::/:/bin/sh\n")
+            answer, _ = self.pause(name, "uid:2001", "uid:2002", prefix=prefix)
+            self.assertEqual(re.findall("delete --sender (.*)", answer), [f"uid:{name}"])
 
 
 if __name__ == "__main__":
