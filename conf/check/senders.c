@@ -74,9 +74,10 @@ const char *sender_find_mistake(const char *sender) {
         if (!sender_names_user(sender) || sender_find_user(sender + strlen(USER_PREFIX)) >= 0) {
             return NULL;
         }
-        return "matches no mail: this host has no such user. Correct the name, or write "
-               "uid:NUMBER. If you have deleted the user, its queued mail can leave after "
-               "a boot, or once no limit names it: delete that mail with --sender uid:NUMBER";
+        return "matches no mail here: this host has no such user. Unless another host has it, "
+               "correct the name, or write uid:NUMBER. If you have deleted the user, its queued "
+               "mail can leave after a boot, or once no limit names it: delete that mail with "
+               "--sender uid:NUMBER";
     }
 
     if (has_prefix(sender, SENDER_PREFIX)) {

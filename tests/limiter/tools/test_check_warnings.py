@@ -18,7 +18,7 @@ def hosts(count, lines):
 
 # a file with a gap, the mistake, its correction, the warning
 ROWS = [
-    (SENDER, "uid:no-such-user", "uid:root", "this host has no such user"),
+    (SENDER, "uid:no-such-user", "uid:root", "this host has no such user. Unless another host has it"),
     (SENDER, "sender:alice", "alice", 'leave out "sender:"'),
     (SENDER, "from:alice", "from:alice@one.example", "write from:USER@DOMAIN"),
     (SENDER, "from:alice+news@one.example", "from:alice@one.example", "end USER before its first"),
