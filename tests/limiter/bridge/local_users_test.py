@@ -72,6 +72,17 @@ class LocalUsers(unittest.TestCase):
         mail = (first, 1000), (second, 1005), (second, 1000), (third, 1000)
         self.assertEqual(tuple(not self.leaves(*each, wait=0) for each in mail), expected)
 
+    def test_an_override_meets_a_user_that_only_other_hosts_have(self):
+        first, second, _ = self.begin()
+        self.sends(second, 1000)
+        wait_for("its usage on the first host", lambda: json.loads(call(first, "sender bakery --json").stdout)["senders"][0]["seen"])
+        self.assertNotIn("warning", self.type(first, "override set 0 --sender bakery --for 1h"))
+        wait_for("the stop", lambda: not self.leaves(second, 1000, wait=0))
+        self.sends(first, 1000)
+
+        self.type(first, "override clear --sender bakery")
+        self.sends(second, 1000)
+
     def test_a_pause_of_a_name_holds_that_user_on_each_host(self):
         first, second, third = self.begin(Cluster.LIMITS)
         for node, name in (first, "uid:Web1"), (first, "web1"), (second, "web1"), (third, "web1"):
