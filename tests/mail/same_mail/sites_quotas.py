@@ -152,6 +152,14 @@ def override_below_a_message(t):
         t.require("until an override ends" in run("sh", "-c", "slotshare postfix check || true"), "check does not name the override")
         run("slotshare", "override", "clear", *override)
     t.until_arrived(large, "the large messages have arrived")
+
+    if t.with_slotshare:
+        run("slotshare", "override", "set", *override, "2", "--for", "1h")
+    large = t.send([(SENDER, people(7, name="d"))])
+    if t.with_slotshare:
+        t.until("it is deferred", lambda: "has 7 recipients" in run("mailq"))
+        run("sh", "-c", "postconf -e default_destination_recipient_limit=2; postfix reload")
+    t.until_arrived(large, "it has arrived in parts")
     t.finish()
 
 
