@@ -363,7 +363,10 @@ static bool is_own_limit(const json_t *limit, const struct candidate *candidate)
 static json_t *remark_json(const struct sender_survey *survey, const struct candidate *candidate,
                            bool has_own_limit) {
     if (json_array_size(json_object_get(candidate->out, "limits")) == 0) {
-        return json_string("no limit for senders applies to this name, so its mail is not counted");
+        return json_string(
+            *candidate->sender == '*'
+                ? "no limit counts this domain as a whole"
+                : "no limit for senders applies to this name, so its mail is not counted");
     }
     if (candidate->evidence >= EVIDENCE_PAUSED_ADDRESS) {
         return json_null();
