@@ -102,7 +102,8 @@ static bool place_counter(struct page *page, const char *counter, bool is_in_use
 
     mail_table_row_name(counter, name);
     const bool is_new = json_object_get(page->known, name) == NULL;
-    const bool matches = is_of_receiver && *page->find != '\0' && strcasestr(name, page->find);
+    const bool matches =
+        is_of_receiver && *page->find != '\0' && strcasestr(name, page->find) != NULL;
     const bool may_apply =
         is_of_receiver && is_in_use && page->of_hosts != NULL &&
         (json_object_get(page->of_hosts, name) != NULL || strstr(name, "host:") != NULL);

@@ -130,7 +130,8 @@ json_t *row_limits_json(const struct segment_reader *segment, const char *row, j
     }
 
     add_limit_of_each_option(list, segment, row, usage);
-    for (void *each = json_object_iter(known); each; each = json_object_iter_next(known, each)) {
+    for (void *each = json_object_iter(known); each != NULL;
+         each = json_object_iter_next(known, each)) {
         add_limit_of_each_option(list, segment, json_object_iter_key(each), usage);
     }
 

@@ -187,7 +187,8 @@ class ThreeHosts(Case):
             for node in first, second, third:
                 wait_for("the list", lambda node=node: [row[1:] for row in listed(answer(node)["senders"])] == [
                     (88, "mta2", "mta3"), (30, "mta3"), (3, "mta3"), (2, "mta3")] and not answer(node)["gaps"])
-                self.assertRegex(text(node, "root"), r"^sender   local user root, counted on mta2, mta3\nlimit    each: 88 of 200 .* 112 left;")
+                self.assertRegex(text(node, "root"),
+                                 r"^sender   local user root, counted on mta2, mta3\nlimit    each: 88 of 200 .* 112 left;")
                 self.check_frees_after_an_hour(node, "root", before, after)
                 self.assertEqual(figures(node, LONG), [(3, 197)])
                 self.assertEqual([figures(node, name) for name in ("bakery", "uid:bakery")], [[(2, 198)]] * 2)

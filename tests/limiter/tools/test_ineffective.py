@@ -69,7 +69,8 @@ class Ineffective(Case):
     def test_the_advised_pause_stops_the_relay(self):
         self.postconf(f"[{RELAY}]")
         self.make_segment(PARTNER)
-        command = self.warnings("override", "set", "0", "--domain", "a.example", "--for", "1h").splitlines()[-2]  # the last line is about a reboot
+        # The last line is about a reboot.
+        command = self.warnings("override", "set", "0", "--domain", "a.example", "--for", "1h").splitlines()[-2]
         self.assertNotIn("warning", self.warnings(*command.split()[1:]))
         self.assertEqual(self.call(SLOTSHARE, "run", "--domain", RELAY, "--host", RELAY, "--wait", "0", "true")[0], FULL)
 
