@@ -83,6 +83,13 @@ class LocalUsers(unittest.TestCase):
         self.type(first, "override clear --sender bakery")
         self.sends(second, 1000)
 
+    def test_an_override_meets_such_a_user_before_its_first_mail(self):
+        first, second, _ = self.begin()
+        self.type(first, "override set 0 --sender bakery --for 1h")
+        wait_for("the override", lambda: "uid:bakery" in self.type(second, "override list"))
+        self.assertFalse(self.leaves(second, 1000))
+        self.sends(first, 1000)
+
     def test_a_pause_of_a_name_holds_that_user_on_each_host(self):
         first, second, third = self.begin(Cluster.LIMITS)
         for node, name in (first, "uid:Web1"), (first, "web1"), (second, "web1"), (third, "web1"):
