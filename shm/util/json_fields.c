@@ -21,11 +21,15 @@ bool field_equals(const json_t *object, const char *key, const char *text) {
     return strcmp(field_text(object, key), text) == 0;
 }
 
-const json_t *field_find_by_name(const json_t *list, const char *name) {
+const json_t *field_find(const json_t *list, const char *key, const char *text) {
     for (size_t i = 0; i < json_array_size(list); i++) {
-        if (field_equals(json_array_get(list, i), "name", name)) {
+        if (field_equals(json_array_get(list, i), key, text)) {
             return json_array_get(list, i);
         }
     }
     return NULL;
+}
+
+const json_t *field_find_by_name(const json_t *list, const char *name) {
+    return field_find(list, "name", name);
 }

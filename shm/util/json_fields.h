@@ -13,5 +13,8 @@ bool field_is_true(const json_t *object, const char *key);
 /** Return whether a field of a JSON object equals this text. A missing field equals "". */
 bool field_equals(const json_t *object, const char *key, const char *text);
 
-/** Return the first object of an array whose field "name" equals this text; NULL: none. */
+/** Return the first object of an array whose field `key` equals this text; NULL: none. */
+const json_t *field_find(const json_t *list, const char *key, const char *text);
+
+/** The same for the field "name". */
 const json_t *field_find_by_name(const json_t *list, const char *name);

@@ -422,15 +422,7 @@ static void describe_candidate(const struct sender_survey *survey, struct candid
 }
 
 static bool has_counter(const json_t *sender, const char *counter) {
-    size_t i;
-    const json_t *limit;
-
-    json_array_foreach(json_object_get(sender, "limits"), i, limit) {
-        if (field_equals(limit, "counter", counter)) {
-            return true;
-        }
-    }
-    return false;
+    return field_find(json_object_get(sender, "limits"), "counter", counter) != NULL;
 }
 
 /* Return whether a user's number has only mail that is shown already under its name. */
