@@ -65,17 +65,10 @@ uint64_t limits_hash_name(const char *name) {
 /* Return whether no released slot would open a limit. A counter without a limit has none to
  * release. */
 static bool is_closed(enum slotshare_refusal refusal, const struct slotshare_limit *limit) {
-    switch (refusal) {
-    case SLOTSHARE_REFUSAL_NONE:
+    if (refusal == SLOTSHARE_REFUSAL_NONE) {
         return false;
-    case SLOTSHARE_REFUSAL_DRAINED:
-    case SLOTSHARE_REFUSAL_PAUSED:
-    case SLOTSHARE_REFUSAL_HOURS:
-    case SLOTSHARE_REFUSAL_CLOSED:
-        return true;
-    default:
-        return limit->limit == SLOTSHARE_UNLIMITED;
     }
+    return refusal_is_closure(refusal) || limit->limit == SLOTSHARE_UNLIMITED;
 }
 
 /* Return whether a rate limit admits now, or will in a moment. A quota refuses briefly whenever

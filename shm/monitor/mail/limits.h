@@ -46,6 +46,12 @@ struct limits_view {
     struct bound bound[SLOTSHARE_LIMITS_MAX];
 };
 
+/** Is this limit closed until a time, or until an operator opens it, whatever is in use? */
+static inline bool refusal_is_closure(enum slotshare_refusal refusal) {
+    return refusal == SLOTSHARE_REFUSAL_DRAINED || refusal == SLOTSHARE_REFUSAL_PAUSED ||
+           refusal == SLOTSHARE_REFUSAL_HOURS || refusal == SLOTSHARE_REFUSAL_CLOSED;
+}
+
 /** Return a hash of a name, such as that of a counter. */
 uint64_t limits_hash_name(const char *name);
 
