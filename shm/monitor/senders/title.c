@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* Name a sender for people: see title.h. */
+/* Make the display name of a sender: see title.h. */
 #include "shm/monitor/senders/title.h"
 
 #include <string.h>

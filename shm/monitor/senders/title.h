@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
-/** The name of a sender for people: "local user web1" for "uid:web1". */
+/** The display name of a sender: "local user web1" for "uid:web1". */
 #include <jansson.h>
 #include <stdbool.h>
 #include <stdio.h>
