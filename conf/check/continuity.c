@@ -165,6 +165,15 @@ static bool takes_over_name(const struct conf_limit *limit, const struct move *m
            can_count_same_mail((struct quota){move->current, move->from}, to);
 }
 
+/* The same name can stand for a relay in `hosts` and in `domains`. */
+static bool takes_over_name_as_other_part(const struct conf_limit *limit, struct move move) {
+    if (move.part == PART_BINDING) {
+        return false;
+    }
+    move.part = move.part == PART_HOST ? PART_DOMAIN : PART_HOST;
+    return takes_over_name(limit, &move);
+}
+
 static bool would_move_name(const struct move *move, char why[CONF_FORGETS_TEXT]) {
     char old_section[CONF_SECTION_TEXT];
     char new_section[CONF_SECTION_TEXT];
@@ -176,7 +185,7 @@ static bool would_move_name(const struct move *move, char why[CONF_FORGETS_TEXT]
 
     for (size_t i = 0; i < move->next->limits; i++) {
         const struct conf_limit *to = &move->next->limit[i];
-        if (takes_over_name(to, move)) {
+        if (takes_over_name(to, move) || takes_over_name_as_other_part(to, *move)) {
             (void)snprintf(why, CONF_FORGETS_TEXT,
                            "%.255s would move to %s, and its mail under the present %s would not "
                            "count there: nothing is loaded. First let both count it, and reload. "
@@ -212,6 +221,32 @@ static bool would_move_a_name_of(struct quota version, struct move move,
     return false;
 }
 
+/* @param after  its limit is NULL if the edit removes it */
+static bool keeps_its_names(struct quota before, struct quota after) {
+    if (after.limit == NULL || after.limit->seconds <= CONF_SECONDS_STORED ||
+        after.limit->selectors != before.limit->selectors) {
+        return false;
+    }
+
+    for (uint32_t i = 0; i < before.limit->selectors; i++) {
+        if (section_compare_selectors(&before.conf->selector[before.limit->selector + i],
+                                      &after.conf->selector[after.limit->selector + i]) != 0) {
+            return false;
+        }
+    }
+    return true;
+}
+
+/* A quota can have counted a name by a pattern, or by listing none. Only the new file names it. */
+static bool would_move_any_name(struct move move, char why[CONF_FORGETS_TEXT]) {
+    for (size_t i = 0; i < move.next->limits; i++) {
+        if (would_move_a_name_of((struct quota){move.next, &move.next->limit[i]}, move, why)) {
+            return true;
+        }
+    }
+    return would_move_a_name_of((struct quota){move.current, move.from}, move, why);
+}
+
 /* A receiver or a relay goes on counting, in whichever section its name is. Senders may move:
  * their quotas are the operator's own plans, and to change a customer's plan is to ask for the
  * allowance of the new one. */
@@ -221,15 +256,14 @@ static bool would_move_to_other_quota(const struct conf *current, const struct c
 
     for (size_t i = 0; i < current->limits; i++) {
         const struct quota before = {current, &current->limit[i]};
-        if (!is_quota(before.limit) || before.limit->observed) {
+        const struct quota after = {next, section_find(next, next->limits, before.limit)};
+        if (!is_quota(before.limit) || before.limit->observed || keeps_its_names(before, after)) {
             continue;
         }
 
-        const struct quota after = {next, section_find(next, next->limits, before.limit)};
         for (size_t k = 0; k < ARRAY_SIZE(parts); k++) {
             const struct move move = {current, next, before.limit, parts[k], /* name = */ NULL};
-            if (would_move_a_name_of(before, move, why) ||
-                (after.limit != NULL && would_move_a_name_of(after, move, why))) {
+            if (would_move_any_name(move, why)) {
                 return true;
             }
         }

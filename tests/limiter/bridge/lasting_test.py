@@ -84,7 +84,9 @@ class Quotas(HostCase):
     def test_which_edits_are_refused(self):
         senders = '[limit "%s"]\nsenders = %s\nmessage_rate = 5/day\n'
         hosts = '[limit "%s"]\nhosts = %s\nmessage_rate = 5/day\n'
+        domains = hosts.replace("hosts", "domains")
         shared = hosts % ("relay", f"{HOST} a.example")
+        of_all = '[limit "all"]\nmessage_rate = 5/day\n'
         self.begin(OTHER)
         for before, after, status in (
             (RELAY, RENAMED, REFUSED),
@@ -101,6 +103,14 @@ class Quotas(HostCase):
             (RELAY + hosts % ("b", "b.example"), hosts % ("b", f"{HOST} b.example"), REFUSED),
             (hosts % ("all", "*.example"), hosts % ("all", f"*.example !{HOST}") + RENAMED, REFUSED),
             (hosts % ("all", f"!{HOST}") + shared, hosts % ("all", "!a.example") + hosts % ("relay", "a.example"), REFUSED),
+            (hosts % ("all", "*.example"), hosts % ("all", "a.example") + RENAMED, REFUSED),
+            (of_all, of_all + "hosts = a.example\n" + RENAMED, REFUSED),
+            (of_all + hosts % ("b", "b.example"), hosts % ("b", f"{HOST} b.example"), REFUSED),
+            (shared, hosts % ("relay", "a.example") + domains % ("b", HOST), REFUSED),
+            (domains % ("b", f"{HOST} b.example"), domains % ("b", "b.example") + RENAMED, REFUSED),
+            (of_all, of_all + RENAMED, 0),
+            (of_all + RENAMED, of_all + "hosts = a.example\n" + RENAMED, 0),
+            (shared, RENAMED + domains % ("b", "b.example"), 0),
             (shared, shared + hosts % ("a", "a.example"), 0),
             (shared + hosts % ("a", "a.example"), RENAMED + hosts % ("a", "a.example"), 0),
             (shared, RENAMED + EACH, 0),
