@@ -18,6 +18,10 @@
 void host_check_mail_servers(const char *segment_path, const struct snapshot *snapshot,
                              struct problem_list *out);
 
+/** Return whether Postfix is on and runs, but slotshare's processes do not. Its first daemon starts
+ * them, so that is normal for a moment after `postfix start`. */
+bool host_postfix_may_be_starting(const struct snapshot *snapshot);
+
 /**
  * List the ways by which this host is known to send mail, for the answer of `slotshare pause`.
  * Programs that use a library show only while they send, or not at all.

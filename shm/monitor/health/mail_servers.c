@@ -375,15 +375,23 @@ static void add_way(json_t *ways, const char *name, bool obeys, json_t *relay) {
     json_decref(relay);
 }
 
+static bool postfix_has_parts(void) {
+    return !host_lacks_process("slotshare-start", ANY_ARGUMENT) ||
+           !host_lacks_process("slotshare-watch", ANY_ARGUMENT);
+}
+
+bool host_postfix_may_be_starting(const struct snapshot *snapshot) {
+    return is_in_usual_directory(snapshot->segment.stat.path) && postfix_is_on() &&
+           !host_lacks_process("master", ANY_ARGUMENT) && !postfix_has_parts();
+}
+
 /* A Postfix that is stopped will obey if it is on. Otherwise it may never be meant to run. */
 static void add_postfix_way(json_t *ways) {
     static const char config[] = "/etc/postfix/main.cf";
     const bool runs = !host_lacks_process("master", ANY_ARGUMENT);
     const bool is_local_only = count_lines(config, "default_transport*=*error*") > 0;
 
-    const bool has_parts = !host_lacks_process("slotshare-start", ANY_ARGUMENT) ||
-                           !host_lacks_process("slotshare-watch", ANY_ARGUMENT);
-    const bool obeys = postfix_is_on() && (!runs || has_parts);
+    const bool obeys = postfix_is_on() && (!runs || postfix_has_parts());
     if (obeys || (runs && !is_local_only && can_see_all_processes())) {
         add_way(ways, WAY_POSTFIX, obeys, read_relay(config, "relayhost"));
     }
