@@ -27,7 +27,7 @@ next host: it then only prints another one. Members must reach each other on TCP
 and this host on port 7947. On a member whose file has lost [cluster], this only restores it.
 On the CA host, another --address or port moves it; then run 'slotshare join' on each other member.
 
-Timers such as 'drain' cannot change while a cluster runs. Write them into [cluster] first.
+While a cluster runs, 'drain' can only rise, and no other timer can change. So write them first.
 After 'slotshare exim on', this chooses a 'drain' that outlasts Exim's slow deliveries.
 
 Options:
