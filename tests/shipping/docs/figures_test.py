@@ -8,15 +8,20 @@ import unittest
 from kit.paths import SOURCE
 
 README = " ".join((SOURCE / "README.md").read_text(encoding="utf-8").split())
-QUICK, ALONE, TUNED = "slotshare, the quick start", "Postfix alone", "Postfix, tuned with a delay of 1 s"
-NUMBERS = ["zero", "one", "two", "three", "four", "five", "six", "seven", "eight", "nine"]
+QUICK, ALONE = "slotshare, the quick start", "Postfix alone"
+
+
+def cells(section, title):
+    """Return each row's text in this column of the section's first table."""
+    text = (SOURCE / "docs/performance.md").read_text(encoding="utf-8").partition(f"## {section}\n")[2]
+    table = re.search(r"(?m)(^\|.*\n)+", text)[0]
+    head, _, *rows = ([cell.strip() for cell in line.split("|")] for line in table.splitlines())
+    return {row[1].replace("`", ""): row[head.index(title)] for row in rows}
 
 
 def column(section, title):
     """Return each row's figure in this column, without its range."""
-    text = (SOURCE / "docs/performance.md").read_text(encoding="utf-8").partition(f"## {section}\n")[2].partition("\n## ")[0]
-    head, _, *rows = ([cell.strip() for cell in line.split("|")] for line in text.splitlines() if line.startswith("|"))
-    return {row[1].replace("`", ""): float(row[head.index(title)].split()[0].replace("-", "inf")) for row in rows}
+    return {name: float(cell.split()[0].replace("-", "inf")) for name, cell in cells(section, title).items()}
 
 
 class Figures(unittest.TestCase):
@@ -24,10 +29,10 @@ class Figures(unittest.TestCase):
         deferred = column("What you gain", "deferred by receivers, %")
         self.assertIn(f"deferred {100 * (1 - deferred[QUICK] / deferred[ALONE]):.0f}% less mail", README)
 
-    def test_the_cpu_time_is_that_of_the_campaign_and_the_day(self):
-        campaign, day = column("Sizing a host", "CPU for each, ms"), column("What you gain", "CPU for a message, ms")
-        least, most = campaign["3,000"] / campaign["3,000, Postfix alone"], day[QUICK] / day[TUNED]
-        self.assertIn(f"{NUMBERS[round(least)]} to {NUMBERS[round(most)]} times the CPU time", README)
+    def test_the_cpu_time_is_that_of_a_member_with_postfix(self):
+        idle = column("Sizing a host", "the same in a cluster of three")["Postfix"]
+        alone, limited = map(float, cells("Sizing a host", "each message, ms")["Postfix"].split("→"))
+        self.assertIn(f"{idle:.0f}% of a core, and {limited - alone:.1f} ms more for each message", README)
 
     def test_the_use_of_a_limit_is_that_of_the_mail_servers(self):
         used = column("Mail servers", "of what the receiver can take").values()
