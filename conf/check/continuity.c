@@ -4,25 +4,36 @@
 
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 #include <time.h>
 
-#include "base/macros.h"
+#include "conf/base/name.h"
 #include "conf/base/parser.h"
 #include "conf/base/value.h"
 #include "conf/overrides/pause.h"
 
-/* ---- quotas ---- */
+/* ---- quotas ----
+ *
+ * An edit *moves* mail if one quota counts it only before, and another only afterwards. A quota
+ * counts mail if it covers each part of its names, so the parts can be compared one by one. Only
+ * the DNS and the mail server know which domains, hosts and bindings go together, so any can. */
 
 /* A limit, with the configuration that has the names which it lists. */
 struct quota {
     const struct conf *conf;
-    const struct conf_limit *limit;
+    const struct conf_limit *limit; /* NULL: this configuration has no such counters */
 };
 
-/* Return whether the file sets a quota under which mail can leave. Overrides, hours and warm_up
+/* A quota that may lose mail, and one that may take it over, each before and after the edit. */
+enum { FROM_BEFORE, FROM_AFTER, TO_BEFORE, TO_AFTER, VERSIONS };
+
+/* What is true of some name that FROM_BEFORE and TO_AFTER both cover. */
+enum { SHARED = 1, LOST = 2, GAINED = 4, MOVED = 8 /* one name is both lost and gained */ };
+
+/* Return whether the file enforces a quota under which mail can leave. Overrides, hours and warm_up
  * change only the number of the moment. */
 static bool is_quota(const struct conf_limit *limit) {
-    if (limit->seconds <= CONF_SECONDS_STORED || limit->line == 0) {
+    if (limit->seconds <= CONF_SECONDS_STORED || limit->line == 0 || limit->observed) {
         return false;
     }
 
@@ -30,245 +41,184 @@ static bool is_quota(const struct conf_limit *limit) {
     return in_file > 0 || limit->hours != 0 || conf_has_warm_up(&limit->warm_up);
 }
 
-/* Return whether `other` covers any of the names that `quota` has for a part. */
-static bool covers_a_name_of(struct quota other, struct quota quota, int part) {
-    const char *in_header = section_name(quota.limit, part);
-    if (*in_header != '\0') {
-        return section_matches_name(other.conf, other.limit, part, in_header);
-    }
-
-    for (uint32_t i = 0; i < quota.limit->selectors; i++) {
-        const struct conf_selector *listed = &quota.conf->selector[quota.limit->selector + i];
-        if ((listed->part & section_listed[part].names) != 0 &&
-            section_matches_name(other.conf, other.limit, part, listed->name)) {
-            return true;
-        }
-    }
-    return false;
+/* Find the limit that has the same counters. With another count_per, they have other names. */
+static struct quota find_version(const struct conf *conf, const struct conf_limit *limit) {
+    const struct conf_limit *same = section_find(conf, conf->limits, limit);
+    const bool has_counters = same != NULL && same->seconds > CONF_SECONDS_STORED &&
+                              same->parts == limit->parts && same->each == limit->each;
+    return (struct quota){conf, has_counters ? same : NULL};
 }
 
-static bool covers_any_name(struct quota quota, int part) {
-    return section_matches_name(quota.conf, quota.limit, part, /* name = */ NULL);
-}
-
-/* Only DNS knows the hosts of a domain, so a quota of hosts can share mail with any of domains. */
-static bool can_count_same_mail(struct quota a, struct quota b) {
-    if (conf_counts_messages(a.limit->option) != conf_counts_messages(b.limit->option)) {
+/* @param other  another version of the quota */
+static bool has_same_names(struct quota quota, struct quota other) {
+    if (other.limit == NULL || other.limit->selectors != quota.limit->selectors) {
         return false;
     }
 
-    for (int part = 0; part < PART_COUNT; part++) {
-        if (!covers_any_name(a, part) && !covers_any_name(b, part) &&
-            !covers_a_name_of(a, b, part) && !covers_a_name_of(b, a, part)) {
+    for (uint32_t i = 0; i < quota.limit->selectors; i++) {
+        if (section_compare_selectors(&quota.conf->selector[quota.limit->selector + i],
+                                      &other.conf->selector[other.limit->selector + i]) != 0) {
             return false;
         }
     }
     return true;
 }
 
-/* Return whether this is an enforced quota whose counters the other configuration lacks, or uses
- * for quite other mail. */
-static bool is_quota_of_one_side(struct quota quota, const struct conf *other) {
-    const struct conf_limit *limit = quota.limit;
-    if (!is_quota(limit) || limit->observed) {
-        return false;
-    }
-
-    const struct conf_limit *same = section_find(other, other->limits, limit);
-    if (same == NULL || same->seconds <= CONF_SECONDS_STORED) {
-        return true;
-    }
-    if (same->parts != limit->parts || same->each != limit->each) {
-        return true; /* with another count_per, the counters have other names */
-    }
-    return !can_count_same_mail(quota, (struct quota){other, same});
+/* @param name  NULL: one that no section has */
+static bool covers(struct quota quota, int part, const char *name) {
+    return quota.limit != NULL && section_matches_name(quota.conf, quota.limit, part, name);
 }
 
-static void describe_restart(const struct conf_limit *ended, const struct conf_limit *begun,
+static unsigned compare_name(const struct quota version[VERSIONS], int part, const char *name) {
+    if (!covers(version[FROM_BEFORE], part, name) || !covers(version[TO_AFTER], part, name)) {
+        return 0;
+    }
+
+    const bool is_lost = !covers(version[FROM_AFTER], part, name);
+    const bool is_gained = !covers(version[TO_BEFORE], part, name);
+    return SHARED | (is_lost ? LOST : 0) | (is_gained ? GAINED : 0) |
+           (is_lost && is_gained ? MOVED : 0);
+}
+
+/* Try each name, pattern and exception of the versions, and one for all other names. */
+static unsigned compare_part(const struct quota version[VERSIONS], int part) {
+    const unsigned kinds = section_listed[part].names | section_listed[part].exceptions;
+    unsigned found = compare_name(version, part, /* name = */ NULL);
+
+    for (const struct quota *quota = version; quota < version + VERSIONS; quota++) {
+        if (quota->limit == NULL) {
+            continue;
+        }
+
+        const char *in_header = section_name(quota->limit, part);
+        if (*in_header != '\0') {
+            found |= compare_name(version, part, in_header);
+        }
+        for (uint32_t i = 0; i < quota->limit->selectors; i++) {
+            const struct conf_selector *listed = &quota->conf->selector[quota->limit->selector + i];
+            if ((listed->part & kinds) != 0) {
+                found |= compare_name(version, part, listed->name);
+            }
+        }
+    }
+    return found;
+}
+
+/* A receiver or a relay goes on counting, in whichever section its name is. Senders may move:
+ * their quotas are the operator's own plans, and to change a customer's plan is to ask for the
+ * allowance of the new one. So they count as lost or gained only with their whole quota. */
+static bool moves_mail(const struct quota version[VERSIONS]) {
+    unsigned in_any_part = 0;
+    bool is_moved = false;
+
+    for (int part = 0; part < PART_COUNT; part++) {
+        const unsigned found = compare_part(version, part);
+        if ((found & SHARED) == 0) {
+            return false;
+        }
+        if (part == PART_SENDER) {
+            continue;
+        }
+
+        is_moved |= (found & MOVED) != 0 || ((found & LOST) != 0 && (in_any_part & GAINED) != 0) ||
+                    ((found & GAINED) != 0 && (in_any_part & LOST) != 0);
+        in_any_part |= found;
+    }
+    return is_moved;
+}
+
+/* Neither a quota of connections nor one for each sender replaces one of another kind, unless the
+ * operator has rewritten that very section. */
+static bool can_replace(const struct conf_limit *to, const struct conf_limit *from) {
+    if (conf_counts_messages(to->option) != conf_counts_messages(from->option)) {
+        return false;
+    }
+    return conf_counts_per_sender(to) == conf_counts_per_sender(from) ||
+           section_compare(to, from) == 0;
+}
+
+/* Of the scopes that match a connection, only the most specific one counts it. */
+static bool applies_instead_of(const struct conf_limit *to, const struct conf_limit *from) {
+    if (to->option != from->option || from->scope == SLOTSHARE_SCOPE_LIMIT) {
+        return false;
+    }
+    if (to->scope != from->scope) {
+        return to->scope < from->scope;
+    }
+    return name_is_pattern(from->name) &&
+           (!name_is_pattern(to->name) || strlen(to->name) > strlen(from->name));
+}
+
+/* Look for a quota that takes over mail of `from`.
+ * @param changed  indexes in next->limit of the quotas that are new, or have other names
+ * @return NULL: there is none */
+static const struct conf_limit *find_successor(struct quota from, const struct conf *next,
+                                               const size_t *changed, size_t changed_count) {
+    const struct quota from_after = find_version(next, from.limit);
+    const bool is_unchanged = has_same_names(from, from_after);
+
+    for (size_t i = 0; i < changed_count; i++) {
+        const struct conf_limit *to = &next->limit[changed[i]];
+        const bool is_displaced = applies_instead_of(to, from.limit);
+        if ((is_unchanged && !is_displaced) || !can_replace(to, from.limit)) {
+            continue;
+        }
+
+        const struct quota version[VERSIONS] = {
+            [FROM_BEFORE] = from,
+            [FROM_AFTER] = {next, is_displaced ? NULL : from_after.limit},
+            [TO_BEFORE] = find_version(from.conf, to),
+            [TO_AFTER] = {next, to}};
+        if (moves_mail(version)) {
+            return to;
+        }
+    }
+    return NULL;
+}
+
+static void describe_restart(const struct conf_limit *from, const struct conf_limit *to,
                              char why[CONF_FORGETS_TEXT]) {
     char old_section[CONF_SECTION_TEXT];
     char new_section[CONF_SECTION_TEXT];
 
     (void)snprintf(why, CONF_FORGETS_TEXT,
-                   "the quota of %s would count from 0, and forget the mail under the present %s: "
-                   "nothing is loaded. Add the new quota as a further [limit], and reload. Remove "
-                   "the old one after its period (%s), or at once to count from 0",
-                   conf_format_section_and_option(begun, new_section),
-                   conf_format_section_and_option(ended, old_section),
-                   value_format_window(ended->seconds).text);
+                   "the quota of %s would count from 0 for mail of the present %s: nothing is "
+                   "loaded. First let both count that mail, a new quota as a further [limit], and "
+                   "reload. Take it out of the old one after its period (%s), or at once to count "
+                   "from 0",
+                   conf_format_section_and_option(to, new_section),
+                   conf_format_section_and_option(from, old_section),
+                   value_format_window(from->seconds).text);
 }
 
-/* Look for a quota that ends, and for one that begins with some of the same mail. */
 static bool would_restart_quota(const struct conf *current, const struct conf *next,
                                 char why[CONF_FORGETS_TEXT]) {
-    size_t *begun = calloc(next->limits + 1, sizeof *begun); /* indexes in next->limit */
-    size_t begun_count = 0;
+    size_t *changed = calloc(next->limits + 1, sizeof *changed);
+    size_t changed_count = 0;
+    const struct conf_limit *to = NULL;
 
-    if (begun == NULL) {
+    if (changed == NULL) {
         (void)snprintf(why, CONF_FORGETS_TEXT, "no memory to compare it with the limits in force");
         return true;
     }
     for (size_t i = 0; i < next->limits; i++) {
-        if (is_quota_of_one_side((struct quota){next, &next->limit[i]}, current)) {
-            begun[begun_count++] = i;
+        const struct quota quota = {next, &next->limit[i]};
+        if (is_quota(quota.limit) && !has_same_names(quota, find_version(current, quota.limit))) {
+            changed[changed_count++] = i;
         }
     }
 
-    for (size_t i = 0; i < current->limits; i++) {
-        const struct quota ended = {current, &current->limit[i]};
-        if (!is_quota_of_one_side(ended, next)) {
-            continue;
+    for (size_t i = 0; to == NULL && i < current->limits; i++) {
+        const struct quota from = {current, &current->limit[i]};
+        if (is_quota(from.limit)) {
+            to = find_successor(from, next, changed, changed_count);
         }
-        for (size_t k = 0; k < begun_count; k++) {
-            const struct quota successor = {next, &next->limit[begun[k]]};
-            if (can_count_same_mail(ended, successor)) {
-                describe_restart(ended.limit, successor.limit, why);
-                free(begun);
-                return true;
-            }
+        if (to != NULL) {
+            describe_restart(from.limit, to, why);
         }
     }
-
-    free(begun);
-    return false;
-}
-
-/* ---- names that move to another quota ---- */
-
-/* Two configurations, and a name that a quota of the first may lose to a quota of the second. */
-struct move {
-    const struct conf *current, *next;
-    const struct conf_limit *from;
-    int part;
-    const char *name;
-};
-
-/* Return whether `conf` has the counters of this quota, and counts the name's mail in them. */
-static bool counts_name_in(const struct conf *conf, const struct conf_limit *limit,
-                           const struct move *move) {
-    const struct conf_limit *same = section_find(conf, conf->limits, limit);
-    return same != NULL && same->seconds > CONF_SECONDS_STORED &&
-           section_matches_name(conf, same, move->part, move->name);
-}
-
-/* A new quota for all names does not take over any one of them. */
-static bool takes_over_name(const struct conf_limit *limit, const struct move *move) {
-    const struct quota to = {move->next, limit};
-    if (!is_quota(limit) || limit->observed ||
-        !section_matches_name(move->next, limit, move->part, move->name)) {
-        return false;
-    }
-
-    const bool is_new = section_find(move->current, move->current->limits, limit) == NULL;
-    return !(is_new && covers_any_name(to, move->part)) &&
-           !counts_name_in(move->current, limit, move) &&
-           can_count_same_mail((struct quota){move->current, move->from}, to);
-}
-
-/* The same name can stand for a relay in `hosts` and in `domains`. */
-static bool takes_over_name_as_other_part(const struct conf_limit *limit, struct move move) {
-    if (move.part == PART_BINDING) {
-        return false;
-    }
-    move.part = move.part == PART_HOST ? PART_DOMAIN : PART_HOST;
-    return takes_over_name(limit, &move);
-}
-
-static bool would_move_name(const struct move *move, char why[CONF_FORGETS_TEXT]) {
-    char old_section[CONF_SECTION_TEXT];
-    char new_section[CONF_SECTION_TEXT];
-
-    if (!counts_name_in(move->current, move->from, move) ||
-        counts_name_in(move->next, move->from, move)) {
-        return false;
-    }
-
-    for (size_t i = 0; i < move->next->limits; i++) {
-        const struct conf_limit *to = &move->next->limit[i];
-        if (takes_over_name(to, move) || takes_over_name_as_other_part(to, *move)) {
-            (void)snprintf(why, CONF_FORGETS_TEXT,
-                           "%.255s would move to %s, and its mail under the present %s would not "
-                           "count there: nothing is loaded. First let both count it, and reload. "
-                           "Take it out of the old one after its period (%s), or at once to count "
-                           "from 0",
-                           move->name, conf_format_section_and_option(to, new_section),
-                           conf_format_section_and_option(move->from, old_section),
-                           value_format_window(move->from->seconds).text);
-            return true;
-        }
-    }
-    return false;
-}
-
-/* Try each name and exception that a version of the quota has for the part of the move. */
-static bool would_move_a_name_of(struct quota version, struct move move,
-                                 char why[CONF_FORGETS_TEXT]) {
-    const struct section_listed listed = section_listed[move.part];
-
-    move.name = section_name(version.limit, move.part);
-    if (*move.name != '\0') {
-        return would_move_name(&move, why);
-    }
-
-    for (uint32_t i = 0; i < version.limit->selectors; i++) {
-        const struct conf_selector *selector = &version.conf->selector[version.limit->selector + i];
-        move.name = selector->name;
-        if ((selector->part & (listed.names | listed.exceptions)) != 0 &&
-            would_move_name(&move, why)) {
-            return true;
-        }
-    }
-    return false;
-}
-
-/* @param after  its limit is NULL if the edit removes it */
-static bool keeps_its_names(struct quota before, struct quota after) {
-    if (after.limit == NULL || after.limit->seconds <= CONF_SECONDS_STORED ||
-        after.limit->selectors != before.limit->selectors) {
-        return false;
-    }
-
-    for (uint32_t i = 0; i < before.limit->selectors; i++) {
-        if (section_compare_selectors(&before.conf->selector[before.limit->selector + i],
-                                      &after.conf->selector[after.limit->selector + i]) != 0) {
-            return false;
-        }
-    }
-    return true;
-}
-
-/* A quota can have counted a name by a pattern, or by listing none. Only the new file names it. */
-static bool would_move_any_name(struct move move, char why[CONF_FORGETS_TEXT]) {
-    for (size_t i = 0; i < move.next->limits; i++) {
-        if (would_move_a_name_of((struct quota){move.next, &move.next->limit[i]}, move, why)) {
-            return true;
-        }
-    }
-    return would_move_a_name_of((struct quota){move.current, move.from}, move, why);
-}
-
-/* A receiver or a relay goes on counting, in whichever section its name is. Senders may move:
- * their quotas are the operator's own plans, and to change a customer's plan is to ask for the
- * allowance of the new one. */
-static bool would_move_to_other_quota(const struct conf *current, const struct conf *next,
-                                      char why[CONF_FORGETS_TEXT]) {
-    static const int parts[] = {PART_BINDING, PART_DOMAIN, PART_HOST};
-
-    for (size_t i = 0; i < current->limits; i++) {
-        const struct quota before = {current, &current->limit[i]};
-        const struct quota after = {next, section_find(next, next->limits, before.limit)};
-        if (!is_quota(before.limit) || before.limit->observed || keeps_its_names(before, after)) {
-            continue;
-        }
-
-        for (size_t k = 0; k < ARRAY_SIZE(parts); k++) {
-            const struct move move = {current, next, before.limit, parts[k], /* name = */ NULL};
-            if (would_move_any_name(move, why)) {
-                return true;
-            }
-        }
-    }
-    return false;
+    free(changed);
+    return to != NULL;
 }
 
 /* ---- overrides ---- */
@@ -342,6 +292,5 @@ static bool would_end_override(const struct conf *current, const struct conf *ne
 bool conf_edit_would_forget(const struct conf *current, const struct conf *next,
                             const struct conf_changes *overrides, char why[CONF_FORGETS_TEXT]) {
     return would_restart_quota(current, next, why) ||
-           would_move_to_other_quota(current, next, why) ||
            would_end_override(current, next, overrides, why);
 }

@@ -86,7 +86,8 @@ class Quotas(HostCase):
         hosts = '[limit "%s"]\nhosts = %s\nmessage_rate = 5/day\n'
         domains = hosts.replace("hosts", "domains")
         shared = hosts % ("relay", f"{HOST} a.example")
-        of_all = '[limit "all"]\nmessage_rate = 5/day\n'
+        scope = "[%s]\nmessage_rate = 5/day\n"
+        of_all = scope % 'limit "all"'
         self.begin(OTHER)
         for before, after, status in (
             (RELAY, RENAMED, REFUSED),
@@ -110,7 +111,21 @@ class Quotas(HostCase):
             (domains % ("b", f"{HOST} b.example"), domains % ("b", "b.example") + RENAMED, REFUSED),
             (of_all, of_all + RENAMED, 0),
             (of_all + RENAMED, of_all + "hosts = a.example\n" + RENAMED, 0),
-            (shared, RENAMED + domains % ("b", "b.example"), 0),
+            (shared, RENAMED + domains % ("b", "b.example"), REFUSED),  # a.example can be its MX host
+            (of_all, of_all + "domains = b.example\n" + domains % ("rest", "!b.example"), REFUSED),
+            (of_all, of_all + "domains = b.example\n" + RENAMED, REFUSED),
+            (shared + EACH, RENAMED + EACH + hosts % ("rest", f"!{HOST}"), REFUSED),
+            (shared, RENAMED + hosts.replace("hosts", "bindings") % ("b", "smtp"), REFUSED),
+            (scope % "global", scope % "global" + scope % 'domain "a.example"', REFUSED),
+            (scope % 'domain "*.example"', scope % 'domain "*.example"' + scope % 'domain "a.example"', REFUSED),
+            (scope % 'domain "a.example"', scope % 'domain "a.example"' + RELAY, REFUSED),
+            (scope % 'domain "a.example"', scope % 'domain "a.example"' + scope % "global", 0),
+            (scope % 'domain "a.example"', scope % 'domain "a.example"' + scope % 'domain "b.example"', 0),
+            (scope % "global", scope % "global" + RENAMED, 0),
+            (EACH, RENAMED, 0),
+            (EACH, EACH + f"hosts = !{HOST}\n" + RENAMED, 0),
+            (hosts % ("a", "a.example") + hosts % ("b", "b.example c.example"),
+             hosts % ("a", "a.example d.example") + hosts % ("b", "b.example"), 0),
             (shared, shared + hosts % ("a", "a.example"), 0),
             (shared + hosts % ("a", "a.example"), RENAMED + hosts % ("a", "a.example"), 0),
             (shared, RENAMED + EACH, 0),
@@ -139,6 +154,16 @@ class Quotas(HostCase):
         self.boot()
         send(self.node, 1)
         self.assertNotIn("file-refused", problems(self.node))
+
+    def test_a_quota_for_one_host_takes_two_steps(self):
+        general = "[global]\ncount_per = host\nmessage_rate = 5/day\n"
+        self.begin(general)
+        send(self.node, 5)
+        self.reload(general + RELAY, status=REFUSED)
+        self.reload(general + RENAMED)
+        self.assertFalse(leaves(self.node, wait=1))
+        self.reload(general + RENAMED + f'[host "{HOST}"]\nmessage_rate = -1\n')
+        send(self.node, 1)
 
     def test_a_sender_can_change_plans(self):
         plans = ('[limit "small"]\ncount_per = sender\nsenders = alice %s\nmessage_rate = 2/day\n'
