@@ -167,10 +167,14 @@ static void add_forgotten_server(const char *name, const char *kind, const char 
     problem_add(out, &facts, "slotshare is not turned on for %s", name);
 }
 
+static bool main_cf_loads_shim(void) {
+    return count_lines("/etc/postfix/main.cf", "slotshare_environment*") > 0;
+}
+
 /* The watcher's directory shows that slotshare was turned on, even if main.cf was replaced
  * since. */
 static bool postfix_is_on(void) {
-    if (count_lines("/etc/postfix/main.cf", "slotshare_environment*") > 0) {
+    if (main_cf_loads_shim()) {
         return true;
     }
     if (!exists("/var/spool/postfix/slotshare")) {
@@ -375,24 +379,27 @@ static void add_way(json_t *ways, const char *name, bool obeys, json_t *relay) {
     json_decref(relay);
 }
 
-static bool postfix_has_parts(void) {
-    return !host_lacks_process("slotshare-start", ANY_ARGUMENT) ||
-           !host_lacks_process("slotshare-watch", ANY_ARGUMENT);
+/* A watcher proves nothing: master.cf can run one without the shim, and one can outlast Postfix. */
+static bool running_postfix_has_shim(void) {
+    return !host_lacks_process("slotshare-start", ANY_ARGUMENT);
 }
 
 bool host_postfix_may_be_starting(const struct snapshot *snapshot) {
-    return is_in_usual_directory(snapshot->segment.stat.path) && postfix_is_on() &&
-           !host_lacks_process("master", ANY_ARGUMENT) && !postfix_has_parts();
+    return is_in_usual_directory(snapshot->segment.stat.path) && main_cf_loads_shim() &&
+           !host_lacks_process("master", ANY_ARGUMENT) && !running_postfix_has_shim();
 }
 
-/* A Postfix that is stopped will obey if it is on. Otherwise it may never be meant to run. */
+/* A Postfix that is stopped will obey if main.cf has our lines, which systemd restores at each
+ * start. If it is not on, it may never be meant to run. */
 static void add_postfix_way(json_t *ways) {
     static const char config[] = "/etc/postfix/main.cf";
     const bool runs = !host_lacks_process("master", ANY_ARGUMENT);
     const bool is_local_only = count_lines(config, "default_transport*=*error*") > 0;
 
-    const bool obeys = postfix_is_on() && (!runs || postfix_has_parts());
-    if (obeys || (runs && !is_local_only && can_see_all_processes())) {
+    const bool is_on = postfix_is_on();
+    const bool obeys =
+        is_on && (runs ? running_postfix_has_shim() : main_cf_loads_shim() || host_has_systemd());
+    if (is_on || (runs && !is_local_only && can_see_all_processes())) {
         add_way(ways, WAY_POSTFIX, obeys, read_relay(config, "relayhost"));
     }
 }
