@@ -7,6 +7,7 @@
 #include <string.h>
 #include <time.h>
 
+#include "base/macros.h"
 #include "conf/base/name.h"
 #include "conf/base/parser.h"
 #include "conf/base/value.h"
@@ -24,7 +25,12 @@ struct quota {
     const struct conf_limit *limit; /* NULL: this configuration has no such counters */
 };
 
-/* A quota that may lose mail, and one that may take it over, each before and after the edit. */
+/* A quota before and after the edit. */
+struct versions {
+    struct quota before, after;
+};
+
+/* A quota that may lose mail, and one that may take it over. */
 enum { FROM_BEFORE, FROM_AFTER, TO_BEFORE, TO_AFTER, VERSIONS };
 
 /* What is true of some name that FROM_BEFORE and TO_AFTER both cover. */
@@ -47,21 +53,6 @@ static struct quota find_version(const struct conf *conf, const struct conf_limi
     const bool has_counters = same != NULL && same->seconds > CONF_SECONDS_STORED &&
                               same->parts == limit->parts && same->each == limit->each;
     return (struct quota){conf, has_counters ? same : NULL};
-}
-
-/* @param other  another version of the quota */
-static bool has_same_names(struct quota quota, struct quota other) {
-    if (other.limit == NULL || other.limit->selectors != quota.limit->selectors) {
-        return false;
-    }
-
-    for (uint32_t i = 0; i < quota.limit->selectors; i++) {
-        if (section_compare_selectors(&quota.conf->selector[quota.limit->selector + i],
-                                      &other.conf->selector[other.limit->selector + i]) != 0) {
-            return false;
-        }
-    }
-    return true;
 }
 
 /* @param name  NULL: one that no section has */
@@ -104,27 +95,40 @@ static unsigned compare_part(const struct quota version[VERSIONS], int part) {
     return found;
 }
 
-/* A receiver or a relay goes on counting, in whichever section its name is. Senders may move:
- * their quotas are the operator's own plans, and to change a customer's plan is to ask for the
- * allowance of the new one. So they count as lost or gained only with their whole quota. */
-static bool moves_mail(const struct quota version[VERSIONS]) {
-    unsigned in_any_part = 0;
+/* A receiver or a relay goes on counting, in whichever section its name is. Senders may move: to
+ * change a customer's plan is to ask for the allowance of the new one. So they only have to
+ * overlap. They come first, because most pairs of a large file differ in them. */
+static bool moves_mail(struct versions from, struct versions to) {
+    static const int parts[] = {PART_HOST, PART_DOMAIN, PART_BINDING};
+    const struct quota version[VERSIONS] = {from.before, from.after, to.before, to.after};
+    unsigned earlier = 0;
     bool is_moved = false;
 
-    for (int part = 0; part < PART_COUNT; part++) {
-        const unsigned found = compare_part(version, part);
-        if ((found & SHARED) == 0) {
+    if (compare_part(version, PART_SENDER) == 0) {
+        return false;
+    }
+    for (size_t i = 0; i < ARRAY_SIZE(parts); i++) {
+        const unsigned found = compare_part(version, parts[i]);
+        if (found == 0) {
             return false;
         }
-        if (part == PART_SENDER) {
-            continue;
-        }
 
-        is_moved |= (found & MOVED) != 0 || ((found & LOST) != 0 && (in_any_part & GAINED) != 0) ||
-                    ((found & GAINED) != 0 && (in_any_part & LOST) != 0);
-        in_any_part |= found;
+        /* Mail can also be lost for its name in one part, and gained for that in another. */
+        const bool is_crossed = ((found & LOST) != 0 && (earlier & GAINED) != 0) ||
+                                ((found & GAINED) != 0 && (earlier & LOST) != 0);
+        is_moved |= (found & MOVED) != 0 || is_crossed;
+        earlier |= found;
     }
     return is_moved;
+}
+
+static bool share_mail(struct quota a, struct quota b) {
+    return moves_mail((struct versions){.before = a}, (struct versions){.after = b});
+}
+
+/* Return whether a quota counts any mail that its version in the other configuration does not. */
+static bool counts_more_than(struct quota quota, struct quota other) {
+    return moves_mail((struct versions){quota, other}, (struct versions){.after = quota});
 }
 
 /* Neither a quota of connections nor one for each sender replaces one of another kind, unless the
@@ -149,76 +153,96 @@ static bool applies_instead_of(const struct conf_limit *to, const struct conf_li
            (!name_is_pattern(to->name) || strlen(to->name) > strlen(from->name));
 }
 
-/* Look for a quota that takes over mail of `from`.
- * @param changed  indexes in next->limit of the quotas that are new, or have other names
- * @return NULL: there is none */
-static const struct conf_limit *find_successor(struct quota from, const struct conf *next,
-                                               const size_t *changed, size_t changed_count) {
-    const struct quota from_after = find_version(next, from.limit);
-    const bool is_unchanged = has_same_names(from, from_after);
-
-    for (size_t i = 0; i < changed_count; i++) {
-        const struct conf_limit *to = &next->limit[changed[i]];
-        const bool is_displaced = applies_instead_of(to, from.limit);
-        if ((is_unchanged && !is_displaced) || !can_replace(to, from.limit)) {
-            continue;
-        }
-
-        const struct quota version[VERSIONS] = {
-            [FROM_BEFORE] = from,
-            [FROM_AFTER] = {next, is_displaced ? NULL : from_after.limit},
-            [TO_BEFORE] = find_version(from.conf, to),
-            [TO_AFTER] = {next, to}};
-        if (moves_mail(version)) {
-            return to;
-        }
-    }
-    return NULL;
-}
-
 static void describe_restart(const struct conf_limit *from, const struct conf_limit *to,
                              char why[CONF_FORGETS_TEXT]) {
     char old_section[CONF_SECTION_TEXT];
     char new_section[CONF_SECTION_TEXT];
 
-    (void)snprintf(why, CONF_FORGETS_TEXT,
-                   "the quota of %s would count from 0 for mail of the present %s: nothing is "
-                   "loaded. First let both count that mail, a new quota as a further [limit], and "
-                   "reload. Take it out of the old one after its period (%s), or at once to count "
-                   "from 0",
-                   conf_format_section_and_option(to, new_section),
-                   conf_format_section_and_option(from, old_section),
-                   value_format_window(from->seconds).text);
+    (void)snprintf(
+        why, CONF_FORGETS_TEXT,
+        "the quota of %s would count from 0 for mail of the present %s: nothing is "
+        "loaded. First let both count that mail, a new quota as a further [limit], and "
+        "reload. Take it out of the old one after its period (%s), or at once to count "
+        "from 0%s",
+        conf_format_section_and_option(to, new_section),
+        conf_format_section_and_option(from, old_section), value_format_window(from->seconds).text,
+        from->scope != SLOTSHARE_SCOPE_LIMIT ? ". A more specific section with -1 does that" : "");
+}
+
+struct edit {
+    const struct conf *current, *next;
+    struct versions *grown; /* the quotas that count mail which they did not count before */
+    size_t grown_count;
+};
+
+/* Return whether another quota takes over mail that `from` loses.
+ * @param loss  the mail that it may lose, and that which it keeps */
+static bool has_successor(const struct edit *edit, const struct conf_limit *from,
+                          struct versions loss, char why[CONF_FORGETS_TEXT]) {
+    for (size_t i = 0; i < edit->grown_count; i++) {
+        const struct conf_limit *to = edit->grown[i].after.limit;
+        if (can_replace(to, from) && moves_mail(loss, edit->grown[i])) {
+            describe_restart(from, to, why);
+            return true;
+        }
+    }
+    return false;
+}
+
+/* A quota loses mail by its own names, or by its end. */
+static bool would_move_own_mail(const struct edit *edit, char why[CONF_FORGETS_TEXT]) {
+    for (size_t i = 0; i < edit->current->limits; i++) {
+        const struct conf_limit *from = &edit->current->limit[i];
+        const struct versions loss = {{edit->current, from}, find_version(edit->next, from)};
+
+        if (is_quota(from) && counts_more_than(loss.before, loss.after) &&
+            has_successor(edit, from, loss, why)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* The quota of a scope also loses the mail of a new and more specific one, whatever that sets. */
+static bool would_move_mail_of_scope(const struct edit *edit, struct quota scope,
+                                     char why[CONF_FORGETS_TEXT]) {
+    if (scope.limit->scope == SLOTSHARE_SCOPE_LIMIT || scope.limit->line == 0 ||
+        section_find(edit->current, edit->current->limits, scope.limit) != NULL) {
+        return false;
+    }
+
+    for (size_t i = 0; i < edit->current->limits; i++) {
+        const struct quota from = {edit->current, &edit->current->limit[i]};
+        if (applies_instead_of(scope.limit, from.limit) && is_quota(from.limit) &&
+            share_mail(from, scope)) {
+            return has_successor(edit, from.limit, (struct versions){.before = scope}, why);
+        }
+    }
+    return false;
 }
 
 static bool would_restart_quota(const struct conf *current, const struct conf *next,
                                 char why[CONF_FORGETS_TEXT]) {
-    size_t *changed = calloc(next->limits + 1, sizeof *changed);
-    size_t changed_count = 0;
-    const struct conf_limit *to = NULL;
-
-    if (changed == NULL) {
+    struct edit edit = {current, next, .grown = calloc(next->limits + 1, sizeof *edit.grown)};
+    if (edit.grown == NULL) {
         (void)snprintf(why, CONF_FORGETS_TEXT, "no memory to compare it with the limits in force");
         return true;
     }
+
     for (size_t i = 0; i < next->limits; i++) {
-        const struct quota quota = {next, &next->limit[i]};
-        if (is_quota(quota.limit) && !has_same_names(quota, find_version(current, quota.limit))) {
-            changed[changed_count++] = i;
+        const struct conf_limit *limit = &next->limit[i];
+        const struct versions quota = {find_version(current, limit), {next, limit}};
+        if (is_quota(limit) && counts_more_than(quota.after, quota.before)) {
+            edit.grown[edit.grown_count++] = quota;
         }
     }
 
-    for (size_t i = 0; to == NULL && i < current->limits; i++) {
-        const struct quota from = {current, &current->limit[i]};
-        if (is_quota(from.limit)) {
-            to = find_successor(from, next, changed, changed_count);
-        }
-        if (to != NULL) {
-            describe_restart(from.limit, to, why);
-        }
+    bool would_restart = edit.grown_count > 0 && would_move_own_mail(&edit, why);
+    for (size_t i = 0; !would_restart && edit.grown_count > 0 && i < next->limits; i++) {
+        would_restart = would_move_mail_of_scope(&edit, (struct quota){next, &next->limit[i]}, why);
     }
-    free(changed);
-    return to != NULL;
+    free(edit.grown);
+    return would_restart;
 }
 
 /* ---- overrides ---- */

@@ -87,6 +87,7 @@ class Quotas(HostCase):
         domains = hosts.replace("hosts", "domains")
         shared = hosts % ("relay", f"{HOST} a.example")
         scope = "[%s]\nmessage_rate = 5/day\n"
+        lifted = RELAY.replace("5/day", "-1")
         of_all = scope % 'limit "all"'
         self.begin(OTHER)
         for before, after, status in (
@@ -122,6 +123,9 @@ class Quotas(HostCase):
             (scope % 'domain "a.example"', scope % 'domain "a.example"' + scope % "global", 0),
             (scope % 'domain "a.example"', scope % 'domain "a.example"' + scope % 'domain "b.example"', 0),
             (scope % "global", scope % "global" + RENAMED, 0),
+            (scope % "global", scope % "global" + lifted + RENAMED, REFUSED),
+            (scope % "global", scope % "global" + lifted + hosts % ("a", "a.example"), 0),
+            (scope % "global" + lifted, scope % "global" + RELAY, 0),
             (EACH, RENAMED, 0),
             (EACH, EACH + f"hosts = !{HOST}\n" + RENAMED, 0),
             (hosts % ("a", "a.example") + hosts % ("b", "b.example c.example"),
