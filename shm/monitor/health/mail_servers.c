@@ -167,14 +167,16 @@ static void add_forgotten_server(const char *name, const char *kind, const char 
     problem_add(out, &facts, "slotshare is not turned on for %s", name);
 }
 
+/* Our line, and its use in import_environment. */
 static bool main_cf_loads_shim(void) {
-    return count_lines("/etc/postfix/main.cf", "slotshare_environment*") > 0;
+    return count_lines("/etc/postfix/main.cf", "slotshare_environment*") > 0 &&
+           count_lines("/etc/postfix/main.cf", "*$slotshare_environment*") > 0;
 }
 
 /* The watcher's directory shows that slotshare was turned on, even if main.cf was replaced
  * since. */
 static bool postfix_is_on(void) {
-    if (main_cf_loads_shim()) {
+    if (count_lines("/etc/postfix/main.cf", "slotshare_environment*") > 0) {
         return true;
     }
     if (!exists("/var/spool/postfix/slotshare")) {
@@ -183,8 +185,13 @@ static bool postfix_is_on(void) {
     return !exists("/var/spool/postfix/slotshare/off") && errno == ENOENT;
 }
 
-/* The shim runs the starter, so the starter's process shows that Postfix has the shim. Without it,
- * master.cf can still run a watcher, which then warns if the shim is missing. */
+/* Only the shim runs the starter. A watcher proves nothing: master.cf can run one without the shim,
+ * and one can outlast Postfix. */
+static bool running_postfix_has_shim(void) {
+    return !host_lacks_process("slotshare-start", ANY_ARGUMENT);
+}
+
+/* A watcher without the starter may be about to replace it, so the alarm waits for its warning. */
 static void check_postfix(const struct snapshot *snapshot, struct problem_list *out) {
     const struct problem_facts facts = {.kind = "postfix",
                                         .level = PROBLEM_CRITICAL,
@@ -196,7 +203,7 @@ static void check_postfix(const struct snapshot *snapshot, struct problem_list *
 
     if (host_lacks_process("master", ANY_ARGUMENT)) {
         add_stopped_server(snapshot, "Postfix", "postfix", "start", out);
-    } else if (host_lacks_process("slotshare-start", ANY_ARGUMENT) &&
+    } else if (!running_postfix_has_shim() &&
                (misses_shim || host_lacks_process("slotshare-watch", ANY_ARGUMENT))) {
         problem_add(out, &facts, "Postfix runs without slotshare");
     }
@@ -379,18 +386,18 @@ static void add_way(json_t *ways, const char *name, bool obeys, json_t *relay) {
     json_decref(relay);
 }
 
-/* A watcher proves nothing: master.cf can run one without the shim, and one can outlast Postfix. */
-static bool running_postfix_has_shim(void) {
-    return !host_lacks_process("slotshare-start", ANY_ARGUMENT);
-}
-
 bool host_postfix_may_be_starting(const struct snapshot *snapshot) {
     return is_in_usual_directory(snapshot->segment.stat.path) && main_cf_loads_shim() &&
            !host_lacks_process("master", ANY_ARGUMENT) && !running_postfix_has_shim();
 }
 
-/* A Postfix that is stopped will obey if main.cf has our lines, which systemd restores at each
- * start. If it is not on, it may never be meant to run. */
+/* The drop-in restores the lines of main.cf at each start. */
+static bool stopped_postfix_will_have_shim(void) {
+    return main_cf_loads_shim() ||
+           (host_has_systemd() && exists("/etc/systemd/system/postfix.service.d/slotshare.conf"));
+}
+
+/* A stopped Postfix that is not on may never be meant to run. */
 static void add_postfix_way(json_t *ways) {
     static const char config[] = "/etc/postfix/main.cf";
     const bool runs = !host_lacks_process("master", ANY_ARGUMENT);
@@ -398,7 +405,7 @@ static void add_postfix_way(json_t *ways) {
 
     const bool is_on = postfix_is_on();
     const bool obeys =
-        is_on && (runs ? running_postfix_has_shim() : main_cf_loads_shim() || host_has_systemd());
+        is_on && (runs ? running_postfix_has_shim() : stopped_postfix_will_have_shim());
     if (is_on || (runs && !is_local_only && can_see_all_processes())) {
         add_way(ways, WAY_POSTFIX, obeys, read_relay(config, "relayhost"));
     }
