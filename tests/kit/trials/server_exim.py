@@ -125,6 +125,7 @@ class EximHeavy(MailServer):
     def restart(self):
         self.daemon.terminate()
         self.daemon.wait()
+        poll(lambda: not self.is_ready(), math.inf, 0.1)  # a child that was just forked still has the daemon's port
         self.start()
 
     def queued(self):
