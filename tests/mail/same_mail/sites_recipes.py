@@ -61,5 +61,5 @@ def each_sender_of_an_application_has_its_limit(t):
     t.require(t.missing(campaign) == 30, "the campaign has passed its limit")
 
     if t.with_slotshare:  # in place of an hour
-        t.servers[0].run("slotshare", "quota", "set-used", "limit:news,messages", "0")
+        t.servers[0].run("slotshare", "quota", "set-used", "limit:application,messages", "0")
     t.finish()
