@@ -18,8 +18,8 @@
 void host_check_mail_servers(const char *segment_path, const struct snapshot *snapshot,
                              struct problem_list *out);
 
-/** Return whether Postfix is on and runs, but slotshare's starter does not. Its first daemon runs
- * that, so that is normal for a moment after `postfix start`. */
+/** Return whether Postfix is on and runs, but shows no sign of the shim. Only its daemons
+ * load that, so this is normal for a moment after `postfix start`. */
 bool host_postfix_may_be_starting(const struct snapshot *snapshot);
 
 /**

@@ -93,31 +93,38 @@ bool host_lacks_process(const char *name, const char *argument) {
     return host_lacks_process_in(/* groups = */ "", name, argument);
 }
 
-bool host_lacks_process_in(const char *groups, const char *name, const char *argument) {
+/* @return 0: there is none; -1: unknown */
+static pid_t find_process(const char *groups, const char *name, const char *argument) {
     char comm[32];
 
     /* With hidepid, the processes of other users are unknown. */
     if (!read_proc_pid_file(1, "comm", comm, sizeof comm)) {
-        return false;
+        return -1;
     }
     DIR *processes = opendir("/proc");
     if (processes == NULL) {
-        return false;
+        return -1;
     }
 
-    bool runs = false;
-    while (!runs) {
+    pid_t found = 0;
+    while (found == 0) {
         const struct dirent *entry = readdir(processes);
         if (entry == NULL) {
             break;
         }
 
         const pid_t pid = (pid_t)strtol(entry->d_name, NULL, 10);
-        runs = pid > 0 && host_process_matches(pid, name, argument) &&
-               (*groups == '\0' || strcmp(host_control_groups_of(pid).text, groups) == 0);
+        if (pid > 0 && host_process_matches(pid, name, argument) &&
+            (*groups == '\0' || strcmp(host_control_groups_of(pid).text, groups) == 0)) {
+            found = pid;
+        }
     }
     (void)closedir(processes);
-    return !runs;
+    return found;
+}
+
+bool host_lacks_process_in(const char *groups, const char *name, const char *argument) {
+    return find_process(groups, name, argument) == 0;
 }
 
 /* Add that a mail server does not run. `name` is for the text, `program` is its command and its
@@ -185,10 +192,18 @@ static bool postfix_is_on(void) {
     return !exists("/var/spool/postfix/slotshare/off") && errno == ENOENT;
 }
 
-/* Only the shim runs the starter. A watcher proves nothing: master.cf can run one without the shim,
- * and one can outlast Postfix. */
+/* Only the shim runs the starter. If that was killed, root can still see the shim in the queue
+ * manager. A watcher proves nothing: master.cf can run one without the shim, and one can outlast
+ * Postfix. */
 static bool running_postfix_has_shim(void) {
-    return !host_lacks_process("slotshare-start", ANY_ARGUMENT);
+    char maps[32];
+
+    if (!host_lacks_process("slotshare-start", ANY_ARGUMENT)) {
+        return true;
+    }
+    (void)snprintf(maps, sizeof maps, "/proc/%d/maps",
+                   (int)find_process(/* groups = */ "", "*qmgr", ANY_ARGUMENT));
+    return count_lines(maps, "*/libslotshare-postfix.so*") > 0;
 }
 
 /* A watcher without the starter may be about to replace it, so the alarm waits for its warning. */
