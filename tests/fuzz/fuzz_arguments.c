@@ -21,7 +21,7 @@ enum { COMMANDS = sizeof commands / sizeof commands[0] };
 
 static void parse(const struct command *command, char *words, size_t size) {
     /* Larger than any command's settings. */
-    static max_align_t settings[64];
+    static max_align_t settings[512];
     char *argv[WORDS_MAX + 2] = {words};
     int argc = 1;
 
