@@ -66,6 +66,7 @@ class Record:
     queued: set = dataclasses.field(default_factory=set)  # the messages that are in the queue at the end
     suspended: set = dataclasses.field(default_factory=set)  # recipients that Postfix has not tried after a busy host's 421s
     stopped: tuple = ()  # from when until when the operator has stopped or restarted something
+    has_new_watcher: bool = False  # the operator has restarted Postfix's watcher
     left_while_stopped: int = 0
     of_suspect: set = dataclasses.field(default_factory=set)  # the messages for which a pause is meant
     paused: tuple = ()  # from when until when that was in force
@@ -231,7 +232,14 @@ def allowed_attempts(record, destination, target, alone):
         allowed += 3 * messages  # in the first two minutes of an outage: at its arrival, and in two queue runs
     else:
         allowed += messages  # mail that leaves one by one shares no connection, and lets Postfix suspend no destination
+    if record.has_new_watcher and destination.is_ordered and target in destination.targets[:-1]:
+        allowed += messages  # mail that waits for the next host asks this one once more
     return allowed
+
+
+def allowed_failed_logins(record, destination, alone):
+    """With the queue settings of `on`, Postfix can try each message before it suspends a destination."""
+    return 2 * alone + 5 + (0 if record.is_exim else record.messages_to(destination))
 
 
 def further_attempts(without, limited):
@@ -239,7 +247,7 @@ def further_attempts(without, limited):
         for alone, target in zip(before.targets, destination.targets, strict=True):
             where = f"{target.name} at {target.address}, which {target.behaviour},"
             logins = [sum(session.failed_logins for session in one.sessions) for one in (target, alone)]
-            if logins[0] > 2 * logins[1] + 5:
+            if logins[0] > allowed_failed_logins(limited, destination, logins[1]):
                 yield f"{where} had {logins[0]} failed logins instead of {logins[1]}"
             elif len(target.attempts) > allowed_attempts(limited, destination, target, len(alone.attempts)):
                 yield f"{where} had {len(target.attempts)} attempts instead of {len(alone.attempts)}"

@@ -30,6 +30,8 @@ LIMITS = {"connections": {"connections": 3}, "message_rate": {"messages": (10, 6
           "connection_rate": {"connects": (10, 60)}, "sender's quota": {"recipients": (60, 3600), "per": "sender"}}
 RELAY, LOGIN, PASSWORD = "relay.example", "shop", "secret"
 GREYLISTED, MAILBOX_FULL = "450 4.2.0 Greylisted, try again in five minutes", "452 4.2.2 The mailbox is full"
+# Postfix gives the error of the last address that it has tried: a busy host, or the dead one after it.
+SUSPENDED = re.compile(r"to=<(\S+)>, .* temporarily suspended: (?:host \S+ refused to talk to me: 421|connect to \S+ Connection refused)")
 
 
 def recipient_rule(behaviour):
@@ -170,7 +172,8 @@ def operate(t, action, record):
         stop_for_a_while(t, record)
     elif action == "restarts slotshare":
         restart_slotshare(t)
-        if not record.is_exim and any(destination.has("hangs") for destination in record.destinations):
+        record.has_new_watcher = not record.is_exim
+        if record.has_new_watcher and any(destination.has("hangs") for destination in record.destinations):
             # The new watcher does not know the sessions that hang, so status calls the mail behind them stuck.
             t.next_status, t.options.patience = math.inf, max(t.options.patience, 120)
     else:
@@ -217,7 +220,7 @@ def site(rows, seed, t):
         step()
 
     record.queued = t.servers[0].identities_in_queue()
-    suspended = re.findall(r"to=<(\S+)>, .* temporarily suspended: host \S+ refused to talk to me: 421", t.log())
+    suspended = SUSPENDED.findall(t.log())
     record.suspended = {to for to in suspended if (its := record.destination_of(to)) and its.has("answers 421 when busy")}
     record.close(t.ledger, syns)
     t.record = record

@@ -93,10 +93,22 @@ class Judge(unittest.TestCase):
             self.assertEqual(len(list(drawn_judge.changed_mail({}, {("m0", recipient, "notice (failed)"): [COPY]}))), count)
 
     def test_logins_and_attempts(self):
-        self.assertEqual(self.found(sessions=[session(0, 1, failed_logins=5)]), "")
-        self.assertIn("6 failed logins instead of 0", self.found(sessions=[session(0, 1, failed_logins=6)]))
+        for server, most in ("exim-light", 5), ("postfix", 6):
+            self.assertEqual(self.found(sessions=[session(0, 1, failed_logins=most)], server=server), "")
+            self.assertIn("failed logins instead of 0", self.found(sessions=[session(0, 1, failed_logins=most + 1)], server=server))
         self.assertIn("12 attempts", self.found(attempts=range(12), behaviour="is dead"))
         self.assertEqual(self.found(attempts=range(12), behaviour="is dead", server="exim-light"), "")
+
+    def test_a_new_watcher_asks_only_the_first_host_again(self):
+        def blamed(attempts, **fields):
+            alone, limited = outcome().record, outcome(attempts=range(attempts), **fields).record
+            alone.destinations[0].targets.append(Target("backup", "192.0.2.2", "hangs"))
+            limited.destinations[0].targets.append(Target("backup", "192.0.2.2", "hangs", attempts=range(attempts)))
+            return [finding.split()[0] for finding in drawn_judge.further_attempts(alone, limited)]
+
+        self.assertEqual(blamed(12), ["mx", "backup"])
+        self.assertEqual(blamed(12, has_new_watcher=True), ["backup"])
+        self.assertEqual(blamed(13, has_new_watcher=True), ["mx", "backup"])
 
     def test_a_rate_of_connections(self):
         self.assertIn("had 2 connections", self.found(sessions=[session(1, 2), session(9, 10)], limit=Limit(connects=(1, 60))))
