@@ -98,9 +98,15 @@ class Stage(Trial):
         return metrics
 
     def explains(self, domain):
-        """Wait until the answer for this domain has the problem that was expected last."""
-        what = self.trouble[0]["what"]
-        self.wait(f"explain says: {what}", lambda: what in self.type(f"slotshare explain {domain}"))
+        """Wait until the answer for this domain has the problem that was expected last, in the words that `status` has for it now.
+        A relay that cannot be reached soon becomes a host that reaches no receiver."""
+        kind = self.trouble[0]["kind"]
+
+        def agrees():
+            answer = self.type(f"slotshare explain {domain}")
+            return any(entry["kind"] == kind and entry["what"] in answer for entry in self.status()[1])
+
+        self.wait(f"explain shows the problem {kind}", agrees)
 
     def stays_quiet(self, seconds, excused=("stuck", "holder", "down", "no-session", "cut-link", "without-slot")):
         """excused: what a machine that stands still can cause"""
