@@ -26,6 +26,14 @@ def ask(path, text):
         return client.recv(1000).decode()
 
 
+def answers(path):
+    """The socket of the service before can still listen, until its killed keeper has ended."""
+    try:
+        return ask(path, "hello")
+    except ConnectionError:
+        return ""
+
+
 def connect(address, shuts_down):
     connections.append(socket.create_connection(address))
     if shuts_down:
@@ -82,7 +90,7 @@ class RestartTest(Case):
     def serve(self, prefix=(), fds=()):
         service = self.start(*prefix, os.path.join(BUILD, "bin", "slotshare-socket"), "--socket", self.path("socket"),
                              "--config", self.config(CONFIG + '[host "one.example"]\nconnections = 1\n'), pass_fds=fds)
-        eventually("the service answers", lambda: ask(self.path("socket"), "hello"))
+        eventually("the service answers", lambda: answers(self.path("socket")))
         os.chmod(self.folder, 0o755)
         os.chmod(self.path("socket"), 0o666)
         return service
