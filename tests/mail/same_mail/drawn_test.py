@@ -95,7 +95,8 @@ class Judge(unittest.TestCase):
     def test_logins_and_attempts(self):
         for server, most in ("exim-light", 5), ("postfix", 6):
             self.assertEqual(self.found(sessions=[session(0, 1, failed_logins=most)], server=server), "")
-            self.assertIn("failed logins instead of 0", self.found(sessions=[session(0, 1, failed_logins=most + 1)], server=server))
+            self.assertIn(f"{most + 1} failed logins instead of 0",
+                          self.found(sessions=[session(0, 1, failed_logins=most + 1)], server=server))
         self.assertIn("12 attempts", self.found(attempts=range(12), behaviour="is dead"))
         self.assertEqual(self.found(attempts=range(12), behaviour="is dead", server="exim-light"), "")
 
