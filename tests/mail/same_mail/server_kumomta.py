@@ -30,8 +30,8 @@ kumo.on('init', function()
   kumo.start_esmtp_listener { listen = '127.0.0.1:25', relay_hosts = { '127.0.0.1' } }
   kumo.start_http_listener { listen = '127.0.0.1:8000', trusted_hosts = { '127.0.0.1' } }
   kumo.configure_accounting_db_path '/srv/kumomta/accounting.db'
-  kumo.define_spool { name = 'data', path = '/srv/kumomta/data' }
-  kumo.define_spool { name = 'meta', path = '/srv/kumomta/meta' }
+  kumo.define_spool { name = 'data', path = '/srv/kumomta/data', kind = 'LocalDisk' }
+  kumo.define_spool { name = 'meta', path = '/srv/kumomta/meta', kind = 'LocalDisk' }
   shaper.setup_publish()
   if site.webhook then
     kumo.configure_log_hook { name = 'webhook' }
@@ -112,7 +112,9 @@ class KumoMTA(MailServer):
 
     @staticmethod
     def command():
-        return ["setpriv", "--groups=slotshare", os.environ["KUMOD"], "--policy", f"{HOME}/init.lua", "--user", "nobody"]
+        """As KumoMTA's unit with our drop-in."""
+        return ["setpriv", "--reuid=nobody", "--regid=nogroup", "--groups=slotshare", "--inh-caps=+net_bind_service",
+                "--ambient-caps=+net_bind_service", os.environ["KUMOD"], "--policy", f"{HOME}/init.lua", "--user", "nobody"]
 
     def start(self):
         # With the default of 2 MB, a debug build can overflow its stack when any throttle delays a message.
