@@ -284,6 +284,18 @@ def closed_backup_mx(t):
 
 
 @site("kumomta")
+def backup_elsewhere(t):
+    """Two MX hosts have their backup at another provider, so the name of the site has a group within a group."""
+    t.receiver("mx1.one.example", "one.example", message_s=0.3)
+    t.receiver("mx2.one.example", "one.example", preference=20)
+    t.receiver("backup.two.example", "one.example", preference=30)
+    t.limit(host="mx1.one.example", connections=1)
+    t.start()
+    t.send(to("one.example", 30))
+    t.finish()
+
+
+@site("kumomta")
 def closed_hosts_swap(t):
     """Of two equal MX hosts, the closed one opens, and the open one closes."""
     t.receiver("mx1.one.example", "one.example")

@@ -26,9 +26,7 @@ struct site_domain {
 /**
  * Acquire slots for a connection to a site, or none.
  *
- * @param to      its host is NULL, a pattern, or patterns with commas between, which can follow
- *                "mx_list:". A part between dots can be "(a|b)", one of them, and a part with a "?"
- *                can be missing. A port after a host is ignored
+ * @param to      its host is NULL, or the name of a site (site_pattern.c). Ports are ignored
  * @param skip    hosts, separated by commas, that do not count while they are closed; NULL: none
  * @param others  the connection also counts for these domains
  * @param wanted  how many slots to ask the cluster for after a refusal, at least 1

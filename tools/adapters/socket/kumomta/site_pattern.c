@@ -1,12 +1,14 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * List the MX hosts of a site of KumoMTA. It names them in a *pattern* of labels with dots between:
+ * List the MX hosts of a site of KumoMTA. It names them in a *pattern* of parts with dots between:
  * "(mx1|mx2).in?.example.net" means four hosts, because a group in parentheses is a choice, and a
- * label with "?" can be missing. A site can have several patterns with commas between, which can
- * follow "mx_list:". A malformed pattern is passed over.
+ * part with "?" can be missing. Each alternative is a pattern itself, as in "((a|b).x|c.y).net".
+ * A site can have several patterns with commas between, which can follow "mx_list:" or
+ * "[dane-insecure]". A host whose pattern is malformed is passed over.
  */
 #include "tools/adapters/socket/kumomta/site_pattern.h"
 
+#include <stdio.h>
 #include <string.h>
 #include <strings.h>
 
@@ -24,127 +26,137 @@ void site_drop_port(char *host) {
     }
 }
 
-/* Count the alternatives in "a|b|c", which ends before `end`. */
-static unsigned count_alternatives(const char *text, const char *end) {
-    unsigned count = 1;
-    for (const char *next = text; next < end; next++) {
-        if (*next == '|') {
-            count++;
+/* Return the "|" or ")" that ends an alternative of a group; NULL: there is none. */
+static const char *end_of_alternative(const char *text) {
+    for (int depth = 0; *text != '\0' && *text != ','; text++) {
+        if (depth == 0 && (*text == '|' || *text == ')')) {
+            return text;
         }
+        depth += (*text == '(') - (*text == ')');
     }
-    return count;
+    return NULL;
 }
 
-static bool is_end_of_label(char c) {
-    return c == '\0' || c == '.' || c == ',';
-}
-
-/* One label of a pattern: "a" or "(a|b)", and perhaps a "?". It points into the pattern. */
-struct label {
-    const char *text, *end; /* the alternatives, without parentheses */
-    const char *separator;  /* what follows the whole label */
-    bool is_group;          /* it has parentheses */
-    bool is_optional;       /* it has a "?" */
+/* A label, or a group such as "(a|b.c)", and perhaps a "?". It points into the pattern. */
+struct part {
+    size_t label_length; /* 0: it is a group */
+    unsigned alternatives;
+    bool is_optional;
+    const char *rest; /* what follows the whole part */
 };
 
-/* Parse the label at the beginning of a pattern. @return false: it is empty, or lacks its ")" */
-static bool parse_label(const char *pattern, struct label *label) {
-    label->is_group = *pattern == '(';
-    if (label->is_group) {
-        label->text = pattern + 1;
-        label->end = strchr(label->text, ')');
-    } else {
-        label->text = pattern;
-        label->end = pattern + strcspn(pattern, ".,?()|");
-    }
-    if (label->end == NULL || label->end == label->text) {
-        return false;
-    }
+/* Parse the part at the beginning of a text.
+ * @return false: it is empty, or a group without its ")" or without a choice */
+static bool parse_part(const char *text, struct part *part) {
+    *part = (struct part){.label_length = strcspn(text, ".,?()|"), .alternatives = 1};
+    const char *end = text + part->label_length;
 
-    const char *suffix = label->is_group ? label->end + 1 : label->end;
-    label->is_optional = *suffix == '?';
-    label->separator = label->is_optional ? suffix + 1 : suffix;
-    return true;
-}
-
-/* Remove the lowest digit from *number, and let it choose an alternative of the label. An optional
- * label has one more choice, which omits it.
- * @param size  gets the length of the alternative; 0: the label is omitted
- * @return where the alternative begins */
-static const char *choose_alternative(const struct label *label, unsigned *number, size_t *size) {
-    const unsigned alternatives = count_alternatives(label->text, label->end);
-    const unsigned choices = label->is_optional ? alternatives + 1 : alternatives;
-    const unsigned choice = *number % choices;
-    *number /= choices;
-
-    const char *text = label->text;
-    if (choice < alternatives) {
-        for (unsigned i = 0; i < choice; i++) {
-            text = strchr(text, '|') + 1;
+    if (*text == '(') {
+        while ((end = end_of_alternative(end + 1)) != NULL && *end == '|') {
+            part->alternatives++;
         }
+        if (end == NULL || (part->alternatives == 1 && end[1] != '?')) {
+            return false;
+        }
+        end++;
     }
-    const char *delimiters = label->is_group ? "|)" : ".,?";
-    *size = choice == alternatives ? 0 : strcspn(text, delimiters);
-    return text;
+
+    part->is_optional = *end == '?';
+    part->rest = part->is_optional ? end + 1 : end;
+    return end != text;
 }
 
-/* Write one of the hosts that a pattern means. `number` is read as a mixed-radix number, with one
- * digit for each label, the lowest first. For "(a|b).c?.net", the numbers 0 to 3 give a.c.net,
- * b.c.net, a.net and b.net.
- * @return SLOTSHARE_OK; NO_MORE_HOSTS: `number` is too high; UNUSABLE_HOST: not a pattern */
-static int expand_host_pattern(const char *pattern, unsigned number, char host[HOST_BYTES]) {
+/* The groups that an expansion has entered. Each has at least doubled a number of 32 bits. */
+struct open_groups {
+    unsigned count;
+    const char *rest[32];
+};
+
+/* Write one of the hosts that a pattern means. *number has one digit for each part that the host
+ * passes through, the lowest first, which chooses an alternative or omits the part. For
+ * "((a|b).x|c.y)", 0 gives a.x, 2 gives b.x, and 1 gives c.y.
+ * @param number  is set to that of the next host; 0: this was the last one
+ * @return SLOTSHARE_OK; UNUSABLE_HOST: not a pattern; TOO_MANY */
+static int expand_host_pattern(const char *pattern, uint32_t *number, char host[HOST_BYTES]) {
+    uint32_t unread = *number, read = 0; /* its higher and its lower digits */
+    uint32_t weight = 1;                 /* of the next digit */
+    struct open_groups groups = {0};
     size_t length = 0;
 
+    *number = 0;
     while (*pattern != '\0' && *pattern != ',') {
-        struct label label;
-        if (!parse_label(pattern, &label)) {
+        struct part part;
+        if (!parse_part(pattern, &part) || length + 1 + part.label_length >= HOST_BYTES) {
             return UNUSABLE_HOST;
         }
 
-        size_t size;
-        const char *text = choose_alternative(&label, &number, &size);
-        if (!is_end_of_label(*label.separator) || length + 1 + size >= HOST_BYTES) {
-            return UNUSABLE_HOST;
+        const unsigned choices = part.alternatives + part.is_optional;
+        if ((uint64_t)weight * choices > UINT32_MAX) {
+            return TOO_MANY;
+        }
+        const unsigned choice = unread % choices;
+        unread /= choices;
+        read += choice * weight;
+        if (choice + 1 < choices) { /* raise the last digit that can rise, and drop later ones */
+            *number = read + weight;
+        }
+        weight *= choices;
+
+        if (choice < part.alternatives && part.label_length == 0) {
+            groups.rest[groups.count++] = part.rest;
+            for (unsigned i = 0; i < choice; i++) {
+                pattern = end_of_alternative(pattern + 1);
+            }
+            pattern++;
+            continue;
+        }
+        if (choice < part.alternatives) {
+            length += (size_t)snprintf(host + length, HOST_BYTES - length, "%s%.*s",
+                                       length > 0 ? "." : "", (int)part.label_length, pattern);
         }
 
-        if (length > 0 && size > 0) {
-            host[length++] = '.';
+        pattern = part.rest;
+        while (groups.count > 0 && (*pattern == '|' || *pattern == ')')) {
+            pattern = groups.rest[--groups.count];
         }
-        memcpy(host + length, text, size);
-        length += size;
-        pattern = *label.separator == '.' ? label.separator + 1 : label.separator;
+        if (*pattern == '.') {
+            pattern++;
+        } else if (*pattern != '\0' && *pattern != ',') {
+            return UNUSABLE_HOST;
+        }
     }
 
     host[length] = '\0';
     site_drop_port(host);
-    return number == 0 ? SLOTSHARE_OK : NO_MORE_HOSTS;
+    return SLOTSHARE_OK;
+}
+
+static const char *without_prefix(const char *text, const char *prefix) {
+    return text != NULL && strncmp(text, prefix, strlen(prefix)) == 0 ? text + strlen(prefix)
+                                                                      : text;
 }
 
 struct host_iterator host_iterator_begin(const char *site) {
-    static const char prefix[] = "mx_list:";
-
-    if (site != NULL && strncmp(site, prefix, strlen(prefix)) == 0) {
-        site += strlen(prefix);
-    }
-    return (struct host_iterator){.pattern = site};
+    return (struct host_iterator){
+        .pattern = without_prefix(without_prefix(site, "mx_list:"), "[dane-insecure]")};
 }
 
 int host_iterator_next(struct host_iterator *hosts, char host[HOST_BYTES]) {
     enum { HOSTS_MAX = 4096 }; /* the choices of a pattern multiply */
 
     while (hosts->pattern != NULL) {
-        const unsigned earlier_steps = hosts->steps;
-        hosts->steps++;
-        if (earlier_steps == HOSTS_MAX) {
+        const int result = hosts->steps++ < HOSTS_MAX
+                               ? expand_host_pattern(hosts->pattern, &hosts->number, host)
+                               : TOO_MANY;
+        if (result == TOO_MANY) {
             return TOO_MANY;
         }
 
-        const int result = expand_host_pattern(hosts->pattern, hosts->number++, host);
-        if (result != SLOTSHARE_OK) {
+        if (hosts->number == 0) {
             const char *comma = strchr(hosts->pattern, ',');
             hosts->pattern = comma != NULL ? comma + 1 : NULL;
-            hosts->number = 0;
-        } else if (host[0] != '\0') { /* it is empty if all of its labels are omitted */
+        }
+        if (result == SLOTSHARE_OK && host[0] != '\0') { /* empty: all of its parts are omitted */
             return SLOTSHARE_OK;
         }
     }

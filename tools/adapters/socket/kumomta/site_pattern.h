@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
-/** The hosts that the name of a site stands for. site_acquire() in site.h describes its syntax. */
+/** The hosts that the name of a site stands for. site_pattern.c describes its syntax. */
 #include <slotshare/slotshare.h>
 #include <stdbool.h>
+#include <stdint.h>
 
 enum { HOST_BYTES = SLOTSHARE_DOMAIN_MAX + 1 };
 
@@ -22,14 +23,14 @@ enum {
 /** A position in the hosts of a site. */
 struct host_iterator {
     const char *pattern; /**< NULL: there are no more */
-    unsigned number;     /**< of the next host of this pattern */
+    uint32_t number;     /**< of the next host of this pattern */
     unsigned steps;      /**< expansions tried so far, over all patterns */
 };
 
 /** Begin before the first host of a site. @param site  NULL: it has no hosts */
 struct host_iterator host_iterator_begin(const char *site);
 
-/** Write the next host. @return SLOTSHARE_OK; NO_MORE_HOSTS; TOO_MANY: over 4096 steps */
+/** Write the next host. @return SLOTSHARE_OK; NO_MORE_HOSTS; TOO_MANY: over 4096 hosts */
 int host_iterator_next(struct host_iterator *hosts, char host[HOST_BYTES]);
 
 /** Has the iterator been advanced or finished? */
