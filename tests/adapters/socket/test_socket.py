@@ -1185,9 +1185,9 @@ class SiteTest(RedisCase):
     def test_endless_site(self):
         """A receiver chooses the names of its hosts, and must not stop the service."""
         client = self.client()
-        site = ".".join(["(a|b)"] * 60) + ".example"
-        self.assertRegex(self.lease(client, f"slotshare host={site}")[0], "^ERR slotshare: too many hosts")
-        client.stdout.readline()
+        for site in (".".join(["(a|b)"] * 20), ".".join(["(a|b)"] * 60), "(" * 40 + "a" + "|b)" * 40):
+            self.assertRegex(self.lease(client, f"slotshare host={site}.example")[0], "^ERR slotshare: too many hosts")
+            client.stdout.readline()
         for site in ("(", "()", "(a", "a)", "a|b", "?", "(a|b)x.example", "..", "(a||b).example", "::1", "192.0.2.1"):
             with self.subTest(site):
                 self.assertEqual(self.lease(client, f"slotshare host={site}")[0], "OK")

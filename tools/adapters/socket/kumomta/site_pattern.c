@@ -46,7 +46,8 @@ struct part {
 };
 
 /* Parse the part at the beginning of a text.
- * @return false: it is empty, or a group without its ")" or without a choice */
+ * @return false: it is empty, or a group without its ")" or without a choice, which would
+ *         let groups nest without bound */
 static bool parse_part(const char *text, struct part *part) {
     *part = (struct part){.label_length = strcspn(text, ".,?()|"), .alternatives = 1};
     const char *end = text + part->label_length;
@@ -66,21 +67,23 @@ static bool parse_part(const char *text, struct part *part) {
     return end != text;
 }
 
-/* The groups that an expansion has entered. Each has at least doubled a number of 32 bits. */
-struct open_groups {
-    unsigned count;
-    const char *rest[32];
-};
+/* Return what follows a group, from the end of one of its alternatives. */
+static const char *leave_group(const char *text) {
+    while (*text == '|') {
+        text = end_of_alternative(text + 1);
+    }
+    return text[1] == '?' ? text + 2 : text + 1;
+}
 
-/* Write one of the hosts that a pattern means. *number has one digit for each part that the host
- * passes through, the lowest first, which chooses an alternative or omits the part. For
- * "((a|b).x|c.y)", 0 gives a.x, 2 gives b.x, and 1 gives c.y.
+/* Write one host of a pattern. *number is a path through the choices, in mixed radix: one digit for
+ * each part on the path, the first part lowest. Paths are visited depth first, so numbers do not
+ * ascend: "((a|b).x|c.y)" gives a.x (0), b.x (2) and c.y (1).
  * @param number  is set to that of the next host; 0: this was the last one
- * @return SLOTSHARE_OK; UNUSABLE_HOST: not a pattern; TOO_MANY */
+ * @return SLOTSHARE_OK; UNUSABLE_HOST: not a pattern, or too long; TOO_MANY */
 static int expand_host_pattern(const char *pattern, uint32_t *number, char host[HOST_BYTES]) {
-    uint32_t unread = *number, read = 0; /* its higher and its lower digits */
-    uint32_t weight = 1;                 /* of the next digit */
-    struct open_groups groups = {0};
+    uint32_t remaining = *number, taken = 0; /* its higher and its lower digits */
+    uint32_t weight = 1;                     /* of the next digit */
+    unsigned depth = 0;                      /* of the groups that the path has entered */
     size_t length = 0;
 
     *number = 0;
@@ -94,16 +97,16 @@ static int expand_host_pattern(const char *pattern, uint32_t *number, char host[
         if ((uint64_t)weight * choices > UINT32_MAX) {
             return TOO_MANY;
         }
-        const unsigned choice = unread % choices;
-        unread /= choices;
-        read += choice * weight;
+        const unsigned choice = remaining % choices;
+        remaining /= choices;
+        taken += choice * weight;
         if (choice + 1 < choices) { /* raise the last digit that can rise, and drop later ones */
-            *number = read + weight;
+            *number = taken + weight;
         }
         weight *= choices;
 
         if (choice < part.alternatives && part.label_length == 0) {
-            groups.rest[groups.count++] = part.rest;
+            depth++;
             for (unsigned i = 0; i < choice; i++) {
                 pattern = end_of_alternative(pattern + 1);
             }
@@ -116,8 +119,8 @@ static int expand_host_pattern(const char *pattern, uint32_t *number, char host[
         }
 
         pattern = part.rest;
-        while (groups.count > 0 && (*pattern == '|' || *pattern == ')')) {
-            pattern = groups.rest[--groups.count];
+        for (; depth > 0 && (*pattern == '|' || *pattern == ')'); depth--) {
+            pattern = leave_group(pattern);
         }
         if (*pattern == '.') {
             pattern++;
@@ -142,12 +145,15 @@ struct host_iterator host_iterator_begin(const char *site) {
 }
 
 int host_iterator_next(struct host_iterator *hosts, char host[HOST_BYTES]) {
-    enum { HOSTS_MAX = 4096 }; /* the choices of a pattern multiply */
+    enum { STEPS_MAX = 4096 }; /* the choices of a pattern multiply */
 
     while (hosts->pattern != NULL) {
-        const int result = hosts->steps++ < HOSTS_MAX
-                               ? expand_host_pattern(hosts->pattern, &hosts->number, host)
-                               : TOO_MANY;
+        if (hosts->steps >= STEPS_MAX) {
+            return TOO_MANY;
+        }
+        hosts->steps++;
+
+        const int result = expand_host_pattern(hosts->pattern, &hosts->number, host);
         if (result == TOO_MANY) {
             return TOO_MANY;
         }

@@ -30,7 +30,8 @@ struct host_iterator {
 /** Begin before the first host of a site. @param site  NULL: it has no hosts */
 struct host_iterator host_iterator_begin(const char *site);
 
-/** Write the next host. @return SLOTSHARE_OK; NO_MORE_HOSTS; TOO_MANY: over 4096 hosts */
+/** Write the next host.
+ * @return SLOTSHARE_OK; NO_MORE_HOSTS; TOO_MANY: over 4096 steps, or `number` would overflow */
 int host_iterator_next(struct host_iterator *hosts, char host[HOST_BYTES]);
 
 /** Has the iterator been advanced or finished? */
