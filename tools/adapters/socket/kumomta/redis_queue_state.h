@@ -8,8 +8,9 @@
  * - A domain's mail has left a queue once its `entered_by` is not after the queue's
  *   `drained_up_to`.
  * - Slots record the queue's `version`, and are stale when that has changed. It changes when a
- *   counted domain is added, and when a flush begins or ends. It stays when a counted domain is
- *   dropped, and when the own domain changes, which affects only slots that are acquired later.
+ *   counted domain is added, when a flush begins or ends, and for a site with several hosts, when
+ *   the limits change. It stays when a counted domain is dropped, and when the own domain changes,
+ *   which affects only slots that are acquired later.
  *
  *     from                to         by                 when
  *     (a new queue)       FLUSH_DUE  find_or_add_queue  it can contain unknown mail; else FLOWING

@@ -36,6 +36,9 @@ struct site_domain {
 int site_acquire(slotshare *handle, const struct slotshare_connection *to, const char *skip,
                  const struct site_domain *others, int wanted, struct site_slots *out);
 
+/** Does a site have more than one host? @param site  as `to->host` above */
+bool site_has_several_hosts(const char *site);
+
 /** Write the first host of a site that has a limit, or else its first host; "": it has none. */
 void site_choose_host(slotshare *handle, const struct slotshare_connection *to,
                       char out[SLOTSHARE_DOMAIN_MAX + 1]);

@@ -31,6 +31,14 @@ bool site_is_configured_limit(slotshare *handle, const struct slotshare_limit *l
            (limits_read_details(handle, limit, NULL).flags & SLOTSHARE_DETAIL_PACE) == 0;
 }
 
+bool site_has_several_hosts(const char *site) {
+    struct host_iterator hosts = host_iterator_begin(site);
+    char host[HOST_BYTES];
+
+    (void)host_iterator_next(&hosts, host);
+    return host_iterator_next(&hosts, host) == SLOTSHARE_OK;
+}
+
 void site_choose_host(slotshare *handle, const struct slotshare_connection *to,
                       char out[HOST_BYTES]) {
     struct host_iterator hosts = host_iterator_begin(to->host);
