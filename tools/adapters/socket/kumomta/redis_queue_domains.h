@@ -6,7 +6,12 @@
 /** Unlink and free the counted domain that `link` points to. */
 void stop_counting_domain(struct site_domain **link);
 
-/** Examine the domains that have had mail since the last call, and all if limits have changed. */
+/** If limits have changed, let all domains be examined again. If those of the site's hosts have,
+ * make the slots stale. */
+void notice_new_limits(struct service *service, struct ready_queue *queue,
+                       const struct lease_name *name);
+
+/** Examine the domains that have had mail since the last call. */
 void count_newly_limited_domains(struct service *service, struct ready_queue *queue,
                                  const struct lease_name *name);
 

@@ -8,9 +8,9 @@
  * - A domain's mail has left a queue once its `entered_by` is not after the queue's
  *   `drained_up_to`.
  * - Slots record the queue's `version`, and are stale when that has changed. It changes when a
- *   counted domain is added, when a flush begins or ends, and for a site with several hosts, when
- *   the limits change. It stays when a counted domain is dropped, and when the own domain changes,
- *   which affects only slots that are acquired later.
+ *   counted domain is added, when the site's hosts get other limits, and when a flush begins or
+ *   ends. It stays when a counted domain is dropped, and when the own domain changes, which affects
+ *   only slots that are acquired later.
  *
  *     from                to         by                 when
  *     (a new queue)       FLUSH_DUE  find_or_add_queue  it can contain unknown mail; else FLOWING
@@ -51,6 +51,9 @@ struct ready_queue {
     /* Under these generations, the site's domains up to this serial were examined for limits. */
     uint64_t examined_serial;
     uint64_t limits_generation, segment_generation;
+
+    uint64_t hosts_hash;    /* from site_hash_limits_of_hosts() */
+    uint64_t hosts_version; /* slots of an earlier version were acquired under another hash */
 
     int64_t drained_up_to; /* all messages that had entered by this time have left */
     int64_t active_until;  /* without a request until then, it counts as idle */

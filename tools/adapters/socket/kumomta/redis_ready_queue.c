@@ -177,6 +177,7 @@ struct ready_queue *ready_queue_find_and_update(struct service *service, pid_t p
         return queue;
     }
 
+    notice_new_limits(service, queue, name);
     count_newly_limited_domains(service, queue, name);
     if (review_is_due(queue, now)) {
         queue->reviewed_at = now;
@@ -214,24 +215,21 @@ bool ready_queue_is_covered_by_slots(const struct ready_queue *queue,
     return queue == NULL || (queue->state != FLUSHING && slots->domains == queue->version);
 }
 
-static bool has_closed_host(slotshare *handle, const struct ready_queue *queue) {
-    const struct slotshare_connection to = {.binding = queue->binding, .host = queue->site->name};
-    char closed[HOST_BYTES];
-
-    site_list_closed_hosts(handle, &to, /* skip = */ NULL, closed, sizeof closed);
-    return closed[0] != '\0';
-}
-
-/* Can a connection with stale slots send to a closed host, or break the limit of a counted domain?
- * Refusing to extend its lease is not enough, because an idle connection takes its next message
- * without asking for that. */
-static bool stale_connections_may_exceed_limit(slotshare *handle, const struct ready_queue *queue,
+/* Can a connection with stale slots break the limit of a host or of a counted domain? Refusing to
+ * extend its lease is not enough, because an idle connection takes its next message without asking
+ * for that. */
+static bool stale_connections_may_exceed_limit(const struct ready_queue *queue,
                                                const struct lease *leases) {
     if (count_stale_connections(queue, leases) <= 0) {
         return false;
     }
+    for (const struct lease *lease = leases; lease != NULL; lease = lease->next) {
+        if (is_connection_of_queue(lease, queue) && lease->slots.domains < queue->hosts_version) {
+            return true;
+        }
+    }
 
-    bool exceeds_limit = has_closed_host(handle, queue);
+    bool exceeds_limit = false;
     for (const struct site_domain *domain = queue->counted; domain != NULL; domain = domain->next) {
         if (!exceeds_limit) {
             exceeds_limit = domain->has_rate || count_connections(queue, leases) > domain->limit;
@@ -246,8 +244,7 @@ bool ready_queue_flush_if_due(struct service *service, struct ready_queue *queue
         return false;
     }
 
-    const bool exceeds_limit =
-        stale_connections_may_exceed_limit(service->segment.handle, queue, leases);
+    const bool exceeds_limit = stale_connections_may_exceed_limit(queue, leases);
     if (queue->state == FLUSH_DUE || (queue->state == FLOWING && exceeds_limit)) {
         begin_flush(service, queue);
     }

@@ -36,9 +36,6 @@ struct site_domain {
 int site_acquire(slotshare *handle, const struct slotshare_connection *to, const char *skip,
                  const struct site_domain *others, int wanted, struct site_slots *out);
 
-/** Does a site have more than one host? @param site  as `to->host` above */
-bool site_has_several_hosts(const char *site);
-
 /** Write the first host of a site that has a limit, or else its first host; "": it has none. */
 void site_choose_host(slotshare *handle, const struct slotshare_connection *to,
                       char out[SLOTSHARE_DOMAIN_MAX + 1]);
@@ -76,6 +73,10 @@ int site_count_message_for_sender(slotshare *handle, const struct slotshare_conn
  * fit. */
 void site_list_closed_hosts(slotshare *handle, const struct slotshare_connection *to,
                             const char *skip, char *out, size_t size);
+
+/** Return a number that changes when a host of a site gains or loses a limit, or one of its limits
+ * closes or opens, whatever the domain. It is always 0 for a site with a single host. */
+uint64_t site_hash_limits_of_hosts(slotshare *handle, const struct slotshare_connection *to);
 
 /** Return a number that changes when limits are loaded or overridden. */
 uint64_t site_limits_generation(slotshare *handle, const struct slotshare_connection *to);

@@ -10,6 +10,9 @@
 #include <stdio.h>
 #include <string.h>
 
+#define XXH_INLINE_ALL
+#include <xxhash.h>
+
 #include "base/macros.h"
 #include "tools/adapters/socket/kumomta/site_pattern.h"
 #include "tools/lib/safe_call.h"
@@ -29,14 +32,6 @@ bool site_waiting_is_futile(slotshare *handle, const struct slotshare_connection
 bool site_is_configured_limit(slotshare *handle, const struct slotshare_limit *limit) {
     return limit->limit != SLOTSHARE_UNLIMITED &&
            (limits_read_details(handle, limit, NULL).flags & SLOTSHARE_DETAIL_PACE) == 0;
-}
-
-bool site_has_several_hosts(const char *site) {
-    struct host_iterator hosts = host_iterator_begin(site);
-    char host[HOST_BYTES];
-
-    (void)host_iterator_next(&hosts, host);
-    return host_iterator_next(&hosts, host) == SLOTSHARE_OK;
 }
 
 void site_choose_host(slotshare *handle, const struct slotshare_connection *to,
@@ -205,6 +200,27 @@ void site_list_closed_hosts(slotshare *handle, const struct slotshare_connection
             length += (size_t)snprintf(out + length, size - length, "%s%s", separator, host);
         }
     }
+}
+
+uint64_t site_hash_limits_of_hosts(slotshare *handle, const struct slotshare_connection *to) {
+    struct slotshare_explanation why;
+    struct slotshare_connection to_host = {.binding = to->binding};
+    struct host_iterator hosts = host_iterator_begin(to->host);
+    char host[HOST_BYTES];
+    unsigned host_count = 0;
+    uint64_t hash = 0;
+
+    while (explain_next_host_of_site(handle, &hosts, &to_host, host, &why)) {
+        host_count++;
+        for (const struct slotshare_limit *limit = why.counter; limit < why.counter + why.count;
+             limit++) {
+            if (site_is_configured_limit(handle, limit)) {
+                const uint64_t seed = hash + 2 * (uint64_t)host_count + (limit->limit == 0);
+                hash = XXH3_64bits_withSeed(limit->counter, strlen(limit->counter), seed);
+            }
+        }
+    }
+    return host_count > 1 ? hash : 0;
 }
 
 uint64_t site_limits_generation(slotshare *handle, const struct slotshare_connection *to) {
