@@ -6,6 +6,7 @@
  *
  *   outcome -> sent_meter.h -> rows.h -----+-> report -> reports.h -> table.h -> screens
  *           -> receiver_health.h ----------+             (files, gossip)
+ *           -> sender_tally.h -------------+
  *
  * In files and between bridges, a report is a JSON object, whose keys are in report.c. Readers
  * ignore unknown keys, and take absent or invalid values as 0. The numbers of a decoded report are
@@ -17,6 +18,7 @@
 #include <slotshare/slotshare.h>
 
 #include "shm/monitor/mail/outcomes.h"
+#include "shm/monitor/mail/sender_figures.h"
 
 #define MAIL_ROW_OF_SENDERS "senders"            /**< one name for the counters of all of them */
 #define MAIL_CONTENT_FILTER "the content filter" /**< its name as a receiver */
@@ -27,6 +29,7 @@ enum {
     MAIL_REPORT_ROWS = 64,   /**< room for those, and for minor ones */
     MAIL_REPORT_WARNINGS = 16,
     MAIL_REPORT_FAILING = 16,
+    MAIL_REPORT_SENDERS = 128,
     MAIL_ROW_RATES = 4,
 };
 
@@ -116,6 +119,11 @@ struct mail_report {
     /** By mail_figures_weight(). Then, likewise, some minor ones, and each sender whose own limit
      * is full. The mail of those is also in the row MAIL_ROW_OF_SENDERS. */
     struct mail_row row[MAIL_REPORT_ROWS];
+
+    bool tallies_senders; /**< its holder learns what becomes of each sender's recipients */
+    bool omits_senders;   /**< more of them have sent mail than `sender` has room for */
+    size_t senders;
+    struct sender_figures sender[MAIL_REPORT_SENDERS];
 };
 
 /** Add counts, and keep the highest age and the shortest known idle time. `repeated` counts at most

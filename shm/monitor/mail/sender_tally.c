@@ -1,0 +1,243 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * Count the fates of each sender's recipients: see sender_tally.h.
+ *
+ * The hour is a ring of quarters, so a count lasts for 45 to 60 minutes. Both tables have a fixed
+ * size, and a new entry displaces one that was not used for long (shm/util/cache.h). A sender with
+ * evidence against it is used by each report, so it stays.
+ */
+#include "shm/monitor/mail/sender_tally.h"
+
+#include <stdlib.h>
+#include <string.h>
+
+#include "base/macros.h"
+#include "base/time_units.h"
+#include "conf/base/local_user.h"
+#include "conf/overrides/pause_name.h"
+#include "shm/monitor/mail/limits.h"
+#include "shm/util/cache.h"
+
+enum {
+    QUARTERS = 4,
+    QUARTER_S = HOUR_S / QUARTERS,
+    SENDING_S = 15, /* a sender counts as sending for so long after a receiver's answer */
+};
+
+struct tally {
+    struct cached cached;
+    char sender[SLOTSHARE_SENDER_MAX + 1]; /* normalized */
+    bool is_paused;                        /* at the last report */
+    int64_t paused_at;                     /* the last report that has found it paused; 0: none */
+    int64_t sending_until;
+    int64_t quarter; /* the number of the latest one; its counts are at this modulo QUARTERS */
+    uint32_t count[QUARTERS][FATES];
+};
+
+static struct tally tallies[16384];
+static struct cached unknown_recipients[32768]; /* by sender and address */
+static bool has_suspect;
+
+/* ---- counting ---- */
+
+static void drop_old_quarters(struct tally *tally, int64_t now_s) {
+    const int64_t quarter = now_s / QUARTER_S;
+
+    for (int64_t i = MAX(tally->quarter, quarter - QUARTERS) + 1; i <= quarter; i++) {
+        memset(tally->count[i % QUARTERS], 0, sizeof *tally->count);
+    }
+    tally->quarter = quarter;
+}
+
+/* @return NULL: there is no sender */
+static struct tally *find_or_add_tally(const char *sender, int64_t now_s) {
+    char name[SLOTSHARE_SENDER_MAX + 1];
+    if (sender == NULL || *sender == '\0') {
+        return NULL;
+    }
+
+    sender_normalize(sender, name);
+    const uint64_t key = limits_hash_name(name);
+    struct tally *tally = CACHE_PLACE(tallies, key);
+    if (tally->cached.key != key) {
+        *tally = (struct tally){.cached.key = key};
+        memcpy(tally->sender, name, sizeof name);
+    }
+
+    tally->cached.used_at = now_s;
+    drop_old_quarters(tally, now_s);
+    return tally;
+}
+
+static void add_to_tally(struct tally *tally, enum fate fate, unsigned recipients, int64_t now_s) {
+    tally->count[tally->quarter % QUARTERS][fate] += recipients;
+    if (fate == FATE_ACCEPTED || fate == FATE_REJECTED) {
+        tally->sending_until = now_s + SENDING_S;
+    }
+}
+
+static bool is_excused(const struct tally *tally, const struct sender_mail *mail, int64_t now_s) {
+    return mail->is_automatic || (tally->paused_at != 0 && now_s - mail->age_s <= tally->paused_at);
+}
+
+/* Remember an unknown recipient. @return whether the sender has had it within the hour */
+static bool is_repeated(const struct tally *tally, const char *recipient, int64_t now_s) {
+    const uint64_t key = tally->cached.key + 2 * limits_hash_name(recipient);
+    struct cached *known = CACHE_PLACE(unknown_recipients, key);
+
+    if (known->key == key && now_s - known->used_at < HOUR_S && known->used_at > tally->paused_at) {
+        return true;
+    }
+    *known = (struct cached){.key = key, .used_at = now_s};
+    return false;
+}
+
+void sender_tally_note(const struct sender_mail *mail, enum fate fate, unsigned recipients,
+                       int64_t now_s) {
+    struct tally *tally = find_or_add_tally(mail->sender, now_s);
+
+    if (tally != NULL && (fate == FATE_ACCEPTED || !is_excused(tally, mail, now_s))) {
+        add_to_tally(tally, fate, recipients, now_s);
+    }
+}
+
+void sender_tally_note_bounce(const struct sender_mail *mail, const char *recipient, enum fate fate,
+                              int64_t now_s) {
+    struct tally *tally = find_or_add_tally(mail->sender, now_s);
+    if (tally == NULL) {
+        return;
+    }
+
+    if (fate != FATE_REJECTED &&
+        (is_excused(tally, mail, now_s) || is_repeated(tally, recipient, now_s))) {
+        fate = FATE_EXCUSED;
+    }
+    add_to_tally(tally, fate, /* recipients = */ 1, now_s);
+}
+
+enum fate sender_tally_fate_of_reply(const char *reply) {
+    return mail_reply_knows_no_mailbox(reply) ? FATE_NO_MAILBOX : FATE_REJECTED;
+}
+
+void sender_tally_note_sending(const char *sender, int64_t now_s) {
+    struct tally *tally = find_or_add_tally(sender, now_s);
+
+    if (tally != NULL) {
+        tally->sending_until = now_s + SENDING_S;
+    }
+}
+
+/* ---- pauses ---- */
+
+/* A pause of all mail, or of a receiver, is no verdict on this sender. */
+static bool sender_is_paused(slotshare *handle, const char *identity) {
+    const struct slotshare_connection connection = {.binding = identity};
+    struct slotshare_explanation why;
+    if (handle == NULL || slotshare_explain(handle, &connection, &why) != SLOTSHARE_OK) {
+        return false;
+    }
+
+    for (uint32_t i = 0; i < why.count; i++) {
+        if (pause_name_of_counter(why.counter[i].counter).kind == PAUSE_FROM) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static void excuse_all_evidence(struct tally *tally, int64_t now_s) {
+    for (size_t i = 0; i < QUARTERS; i++) {
+        uint32_t *count = tally->count[i];
+        count[FATE_EXCUSED] += count[FATE_NO_MAILBOX] + count[FATE_NO_DOMAIN];
+        count[FATE_NO_MAILBOX] = count[FATE_NO_DOMAIN] = 0;
+        count[FATE_DEFERRED] = count[FATE_HELD] = count[FATE_HELD_NO_DOMAIN] = 0;
+    }
+    tally->paused_at = now_s;
+}
+
+/* ---- the report ---- */
+
+static struct sender_figures add_up_quarters(const struct tally *tally, int64_t now_s) {
+    struct sender_figures figures = {.is_sending = now_s < tally->sending_until};
+
+    for (size_t i = 0; i < QUARTERS; i++) {
+        for (size_t fate = 0; fate < FATES; fate++) {
+            figures.count[fate] += tally->count[i][fate];
+        }
+    }
+    return figures;
+}
+
+/* A sender's unknown recipients on one host must meet its accepted ones on the others. So much mail
+ * gives a place in the report, too. A paused sender keeps its place, so that its pause is followed.
+ */
+static int64_t weight_of_tally(const struct tally *tally, int64_t now_s) {
+    enum { PER_UNKNOWN = 16 };
+    const struct sender_figures figures = add_up_quarters(tally, now_s);
+    const int64_t unknown =
+        sender_figures_unknown(&figures) + (tally->is_paused ? UNKNOWN_RECIPIENTS_MIN : 0);
+
+    return PER_UNKNOWN * unknown + sender_figures_bounced(&figures) + figures.count[FATE_ACCEPTED] +
+           figures.count[FATE_DEFERRED] + figures.count[FATE_HELD];
+}
+
+struct weighed {
+    struct tally *tally;
+    int64_t weight;
+};
+
+static int compare_heaviest_first(const void *one, const void *other) {
+    const struct weighed *a = one;
+    const struct weighed *b = other;
+
+    return (a->weight < b->weight) - (a->weight > b->weight);
+}
+
+static void report_sender(slotshare *handle, struct mail_report *report, struct tally *tally,
+                          int64_t now_s) {
+    char identity[SLOTSHARE_BINDING_MAX + 1];
+    (void)slotshare_with_sender(identity, /* binding = */ NULL, tally->sender);
+
+    struct sender_figures figures = add_up_quarters(tally, now_s);
+    if (tally->is_paused || sender_figures_unknown(&figures) > 0) {
+        tally->cached.used_at = now_s;
+        tally->is_paused = sender_is_paused(handle, identity);
+    }
+    if (tally->is_paused) {
+        excuse_all_evidence(tally, now_s);
+        figures = add_up_quarters(tally, now_s);
+    }
+
+    /* The other hosts can have the rest of the evidence. */
+    has_suspect |= sender_figures_unknown(&figures) >= UNKNOWN_RECIPIENTS_MIN / 4;
+    memcpy(figures.name, sender_forms(identity_split(identity).sender).counted,
+           sizeof figures.name);
+    report->sender[report->senders++] = figures;
+}
+
+bool sender_tally_has_suspect(void) {
+    return has_suspect;
+}
+
+void sender_tally_report(slotshare *handle, struct mail_report *report, int64_t now_s) {
+    static struct weighed ranking[ARRAY_SIZE(tallies)];
+    size_t count = 0;
+
+    for (struct tally *tally = tallies; tally < tallies + ARRAY_SIZE(tallies); tally++) {
+        if (tally->cached.key == 0 || now_s - tally->cached.used_at > HOUR_S) {
+            continue;
+        }
+
+        drop_old_quarters(tally, now_s);
+        ranking[count] = (struct weighed){.tally = tally, .weight = weight_of_tally(tally, now_s)};
+        count += ranking[count].weight > 0 ? 1 : 0;
+    }
+    qsort(ranking, count, sizeof *ranking, compare_heaviest_first);
+
+    has_suspect = false;
+    report->tallies_senders = true;
+    report->omits_senders = count > MAIL_REPORT_SENDERS;
+    for (size_t i = 0; i < count && i < MAIL_REPORT_SENDERS; i++) {
+        report_sender(handle, report, ranking[i].tally, now_s);
+    }
+}
