@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * Publish a report for `slotshare status` every few seconds: the service's last warning, the health
- * of receivers, and rows for the mail that waits or was sent. The rows come from the classes of the
- * backlog (backlog.h), each of which is the mail with the same limits.
+ * of receivers, the tally of senders, and rows for the mail that waits or was sent. The rows come
+ * from the classes of the backlog (backlog.h), each of which is the mail with the same limits.
  *
  * Mail is *held* while a limit refuses it, and *stuck* if it stays although no limit explains that.
  * To see the difference, each report also updates the times in a class: when it was last held, and
@@ -11,12 +11,15 @@
 #include <string.h>
 
 #include "base/macros.h"
+#include "conf/base/sender.h"
 #include "shm/monitor/mail/receiver_health.h"
 #include "shm/monitor/mail/rows.h"
+#include "shm/monitor/mail/sender_tally.h"
 #include "tools/adapters/exim/service/queue_runs.h"
 #include "tools/adapters/lib/service/booking.h"
 #include "tools/adapters/lib/service/service.h"
 #include "tools/adapters/socket/base/backlog.h"
+#include "tools/adapters/socket/line/line_protocol.h"
 
 enum { PUBLISH_EVERY_MS = 2000 };
 
@@ -106,12 +109,54 @@ static void add_rows(struct mail_report *report, slotshare *handle, int64_t deli
     report->untried_stuck_s = mail_stuck_s(tried_at, delivery_at, now, now);
 }
 
+static bool waits_only_for_receiver(struct service *service, const struct client *client) {
+    struct slotshare_explanation why;
+    struct limits_view limits;
+    if (!client->waits || client->request.to.binding == NULL ||
+        read_limits_of_request(service, &client->request, &why, &limits) != SLOTSHARE_OK) {
+        return false;
+    }
+
+    for (unsigned i = 0; i < limits.count; i++) {
+        if (bound_is_by_sender(&limits.bound[i]) && !limits.bound[i].admits) {
+            return false;
+        }
+    }
+    return true;
+}
+
+/* The tally knows a sender by the name that an identity has for it, such as "uid:1000/web1". */
+static void add_sender_tally(struct service *service, struct mail_report *report) {
+    const int64_t now_s = service_clock() / 1000;
+
+    for (struct lease *lease = service->leases; lease != NULL; lease = lease->next) {
+        const struct line_lease *line = line_lease_of(lease);
+        const char *identity =
+            line->last_identity[0] != '\0' ? line->last_identity : line->identity;
+        if (!lease_is_over(lease)) {
+            sender_tally_note_sending(identity_split(identity).sender, now_s);
+        }
+    }
+    for (const struct client *client = service->clients; client != NULL; client = client->next) {
+        if (waits_only_for_receiver(service, client)) {
+            sender_tally_note_sending(identity_split(client->request.to.binding).sender, now_s);
+        }
+    }
+    sender_tally_report(service->segment.handle, report, now_s);
+}
+
+/* Only these mail servers tell the service of each recipient's fate. */
+static bool tallies_senders(const struct service *service) {
+    const char *server = empty_if_null(service->server);
+    return strcmp(server, "Exim") == 0 || strcmp(server, "Haraka") == 0;
+}
+
 /* @return NULL: there is nothing to report, or no memory */
-static struct mail_report *build_report(const struct service *service) {
+static struct mail_report *build_report(struct service *service) {
     const bool is_listed = service->names_messages && service->segment.handle != NULL;
     char warning[SERVICE_WARNING_BYTES];
     service_recent_warning(warning);
-    if (!is_listed && !service->knows_outcomes && warning[0] == '\0') {
+    if (!is_listed && !service->knows_outcomes && !tallies_senders(service) && warning[0] == '\0') {
         return NULL;
     }
 
@@ -132,6 +177,9 @@ static struct mail_report *build_report(const struct service *service) {
     }
     if (service->knows_outcomes) {
         receiver_health_report(service->segment.handle, report, service_clock() / 1000);
+    }
+    if (tallies_senders(service)) {
+        add_sender_tally(service, report);
     }
     return report;
 }
