@@ -301,7 +301,7 @@ static void keep_most_used_counters(struct snapshot *out, size_t max_counters) {
  *     the choice has   the counter gets a row if
  *     counter          it has that name
  *     idle             it exists
- *     problem          it delays mail, is overridden, or snapshot_shows_unreported_flood()
+ *     problem          it delays mail, is overridden, is a low quota, or shows an unreported flood
  *     none of these    it is active
  *
  * A counter that fails one of the last two tests is counted in out->idle.
@@ -337,8 +337,8 @@ static int visit_counter(const struct slotshare_counter_stat *stat,
     draft.overridden =
         detail->cause == SLOTSHARE_CAUSE_REPLY || detail->cause == SLOTSHARE_CAUSE_OVERRIDE;
     if (choice->problem) {
-        is_of_interest =
-            draft.held_since != 0 || draft.overridden || snapshot_shows_unreported_flood(out, stat);
+        is_of_interest = draft.held_since != 0 || draft.overridden || snapshot_quota_is_low(stat) ||
+                         snapshot_shows_unreported_flood(out, stat);
     }
 
     /* If one counter is chosen, skip all others. Otherwise skip the idle ones, and count them. */
@@ -736,6 +736,7 @@ int snapshot_read(struct segment_reader *reader, const struct snapshot_choice *c
         slotshare_trouble(reader->handle, out->problem, sizeof out->problem) == EXDEV;
     status_file_refresh(stat.path, &out->status_file, &out->status_hash);
     gate_report_read(stat.path, &out->gate);
+    notifier_report_read(reader->handle, stat.path, &out->notifier);
 
     out->chosen_counter = choice->counter;
     out->damaged = slots_result != SLOTSHARE_OK || owners_result != SLOTSHARE_OK ||

@@ -16,3 +16,7 @@ void snapshot_flag_quota_without_bridge(struct snapshot *snapshot, slotshare *ha
  * that waits. */
 bool snapshot_shows_unreported_flood(const struct snapshot *snapshot,
                                      const struct slotshare_counter_stat *stat);
+
+/** Return whether nine tenths of a quota of a day or more are used. That of a sender never is low.
+ */
+bool snapshot_quota_is_low(const struct slotshare_counter_stat *stat);

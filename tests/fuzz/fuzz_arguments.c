@@ -13,10 +13,10 @@
 enum { WORDS_MAX = 24, ROOM = 4096 };
 
 static const struct command *const commands[] = {
-    &command_check,  &command_explain,   &command_member,  &command_mx,
-    &command_reload, &command_run,       &command_status,  &command_override,
-    &command_drain,  &command_resume,    &command_history, &command_changes,
-    &command_quota,  &command_providers, &command_pause,   &command_sender};
+    &command_check,   &command_explain, &command_member,   &command_mx,        &command_reload,
+    &command_run,     &command_status,  &command_override, &command_drain,     &command_resume,
+    &command_history, &command_changes, &command_quota,    &command_providers, &command_pause,
+    &command_sender,  &command_notify};
 enum { COMMANDS = sizeof commands / sizeof commands[0] };
 
 static void parse(const struct command *command, char *words, size_t size) {

@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* The report of a holder, which any user of the segment and any member can write. */
+/* The report of a holder, which any user of the segment and any member can write. The input is
+ * also a receiver's reply. */
 #include <stdlib.h>
+#include <string.h>
 
 #include "shm/monitor/format/mail.h"
 #include "shm/monitor/health/mail_problems.h"
@@ -21,6 +23,11 @@ static void write_table(const json_t *table) {
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     static struct problem_list problems;
+    char *reply = strndup(size > 0 ? (const char *)data : "", size);
+    must(reply != NULL, "no memory");
+    must(!mail_reply_knows_no_mailbox(reply) || strchr(reply, '5') != NULL, "no rejection");
+    free(reply);
+
     json_t *report =
         json_loadb(size > 0 ? (const char *)data : "", size, JSON_DISABLE_EOF_CHECK, NULL);
     if (report == NULL) {

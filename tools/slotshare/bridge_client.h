@@ -18,6 +18,7 @@ struct bridge_client {
     const char *reason;           /**< the reason for a change; NULL: none */
     int64_t wait_ms;              /**< how long to wait for the commit of a change */
 
+    const char *user; /**< who changes a pause; NULL: user_name() */
     const char *program;
     char path[BRIDGE_PATH_MAX]; /**< the path of the bridge's socket */
     bool is_single_host;        /**< the segment is of a single host */

@@ -42,7 +42,7 @@ void report_change_author_to_bridge(const struct bridge_client *client, const ch
     char section[CONF_SECTION_TEXT];
     json_t *target =
         text_to_json_string(override != NULL ? conf_override_format_target(override, section) : "");
-    json_t *user = text_to_json_string(user_name());
+    json_t *user = text_to_json_string(client->user != NULL ? client->user : user_name());
     json_t *reason = text_to_json_string(client->reason != NULL ? client->reason : "");
     /* clang-format off */
     json_t *request = json_pack("{s:s, s:s, s:o, s:o, s:o}",

@@ -97,13 +97,14 @@ static void set_problem_start_times(struct problem_list *problems,
     }
 }
 
-/* Log each problem of the kind PROBLEM_FLOOD that the previous list of the cluster did not have. */
-static void log_new_floods(struct daemon *daemon, const struct problem_list *problems) {
+/* Log each problem of a kind that the previous list of the cluster did not have. */
+static void log_new_alarms(struct daemon *daemon, const struct problem_list *problems,
+                           const char *kind, const char *event) {
     for (const struct problem *row = problems->row; row < problems->row + problems->count; row++) {
-        if (strcmp(row->kind, PROBLEM_FLOOD) == 0 &&
+        if (strcmp(row->kind, kind) == 0 &&
             problem_list_find(&daemon->status.problems, row->kind, NULL, row->about) == NULL) {
-            log_event(daemon->log, LOG_LEVEL_WARNING, "sender_floods", "counter", row->about,
-                      "what", row->what, "reason", row->cost, "note", row->command, NULL);
+            log_event(daemon->log, LOG_LEVEL_WARNING, event, "counter", row->about, "what",
+                      row->what, "reason", row->cost, "note", row->command, NULL);
         }
     }
 }
@@ -130,7 +131,8 @@ void status_publish(struct daemon *daemon) {
         health_check_cluster(daemon, &problems);
         problems_detect_in_mail_table(mail, &problems);
     }
-    log_new_floods(daemon, &problems);
+    log_new_alarms(daemon, &problems, PROBLEM_FLOOD, "sender_floods");
+    log_new_alarms(daemon, &problems, PROBLEM_REJECTED, "sender_rejected");
     problem_list_copy(&status->problems, &problems);
 
     sampler_set_cluster_problems(daemon->sampler, &status->problems);

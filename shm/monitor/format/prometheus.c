@@ -179,7 +179,10 @@ static void hide_senders(struct problem_list *problems) {
         if (row.level > PROBLEM_NOTE) {
             const struct problem_facts facts = {
                 .kind = row.kind, .level = row.level, .node = "", .since = row.since};
-            problem_add(problems, &facts, "a sender has too much mail waiting");
+            problem_add(problems, &facts, "a sender %s",
+                        strcmp(row.kind, PROBLEM_REJECTED) == 0
+                            ? "sends mostly to addresses that do not exist"
+                            : "has too much mail waiting");
         }
     }
 }

@@ -42,6 +42,9 @@ static const struct {
     {"state", "quotas", PROBLEM_MAIL_OF_QUOTAS},
     {"state", "pauses", PROBLEM_MAIL_NONE},
     {PROBLEM_PAUSE, NULL, PROBLEM_MAIL_NONE}, /* `explain` reads the pauses themselves */
+    {PROBLEM_REJECTED, NULL, PROBLEM_MAIL_NONE},
+    {PROBLEM_QUOTA_LOW, NULL, PROBLEM_MAIL_NONE},
+    {PROBLEM_NOTIFY, NULL, PROBLEM_MAIL_NONE},
     {PROBLEM_RECORD, NULL, PROBLEM_MAIL_NONE},
     {"more", NULL, PROBLEM_MAIL_NONE},
 };

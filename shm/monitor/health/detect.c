@@ -336,8 +336,8 @@ static void add_idle_slots_problem(const json_t *found, struct problem_list *out
     }
 }
 
-/* Add the counters that delay mail or are overridden, and the senders that flood. Add nothing
- * if the snapshot has the counters of another node (`from`). */
+/* Add the counters that delay mail, are overridden or run low, and the senders that flood. Add
+ * nothing if the snapshot has the counters of another node (`from`). */
 static void add_counter_problems(const struct snapshot *snapshot, int64_t warn_after_ms,
                                  struct problem_list *out) {
     for (size_t i = 0; snapshot->from == NULL && i < snapshot->counters; i++) {
@@ -346,6 +346,9 @@ static void add_counter_problems(const struct snapshot *snapshot, int64_t warn_a
         }
         if (snapshot->counter[i].held_since != 0 || snapshot->counter[i].overridden) {
             problem_add_for_limit(snapshot, &snapshot->counter[i], warn_after_ms, out);
+        }
+        if (snapshot_quota_is_low(&snapshot->counter[i].stat)) {
+            problem_add_low_quota_note(&snapshot->counter[i].stat, out);
         }
         if (snapshot_shows_unreported_flood(snapshot, &snapshot->counter[i].stat)) {
             problem_add_flood(out, snapshot->counter[i].stat.name,
@@ -361,9 +364,27 @@ static void add_slot_and_socket_problems(const struct snapshot *snapshot,
     add_idle_slots_problem(snapshot->without_slot, out);
 }
 
-/* Add the problems of the gate, of the holders' reports and of the segment. */
+static void add_notifier_problem(const struct notifier_report *notifier, struct problem_list *out) {
+    struct problem_facts facts = {.kind = PROBLEM_NOTIFY, .level = PROBLEM_WARNING};
+
+    if (notifier->is_needed && !notifier->runs) {
+        facts.cost = "notify and pause_when have no effect there";
+        facts.advice = host_has_systemd() ? "start it" : "let your service manager run";
+        facts.command =
+            host_has_systemd() ? "systemctl start slotshare-notify" : "slotshare notify --every 15";
+        problem_add(out, &facts, "slotshare notify does not run");
+    } else if (notifier->is_needed && notifier->error[0] != '\0') {
+        facts.cost = notifier->error;
+        facts.advice = "correct that, then";
+        facts.command = "slotshare notify --test";
+        problem_add(out, &facts, "notices cannot be sent");
+    }
+}
+
+/* Add the problems of the gate, of the notifier, of the holders' reports and of the segment. */
 static void add_local_state_problems(const struct snapshot *snapshot, struct problem_list *out) {
     problems_detect_in_gate(&snapshot->gate, out);
+    add_notifier_problem(&snapshot->notifier, out);
     problems_detect_in_mail_reports(&snapshot->reports, out);
     add_segment_problems(snapshot, out);
 }
@@ -443,19 +464,16 @@ static void add_problems_from_status_file(const struct snapshot *snapshot, int64
     }
 }
 
-static void add_quota_needs_bridge_problem(const char *counter, struct problem_list *out) {
-    char cost[PROBLEM_PART_MAX];
+void problem_add_missing_bridge(struct problem_list *out, enum problem_level level,
+                                const char *cost) {
     const struct problem_facts facts = {
         .kind = "bridge-dead",
-        .level = PROBLEM_CRITICAL,
+        .level = level,
         .cost = cost,
         .advice = host_has_systemd() ? "start it" : "run your mail server's 'on' again, such as",
         .command =
             host_has_systemd() ? "systemctl start slotshare-bridge" : "sudo slotshare postfix on"};
 
-    (void)snprintf(cost, sizeof cost,
-                   "mail under %.300s waits, because only the bridge remembers what was sent",
-                   counter);
     problem_add(out, &facts, "the bridge does not run");
 }
 
@@ -542,10 +560,19 @@ static void add_slow_host_problems(const struct snapshot *snapshot, struct probl
 /* Add what follows from a bridge that does not run, or does not reach the others. */
 static void add_bridge_problems(const struct snapshot *snapshot, struct problem_list *out) {
     if (snapshot->unserved_quota[0] != '\0') {
-        add_quota_needs_bridge_problem(snapshot->unserved_quota, out);
+        char cost[PROBLEM_PART_MAX];
+        (void)snprintf(cost, sizeof cost,
+                       "mail under %.300s waits, because only the bridge remembers what was sent",
+                       snapshot->unserved_quota);
+        problem_add_missing_bridge(out, PROBLEM_CRITICAL, cost);
     }
+
+    /* A single host need not have a bridge, unless it is to look after itself. */
     if (snapshot->segment.stat.clustered) {
         add_cluster_problems(snapshot, out);
+    } else if (snapshot->notifier.is_needed && !snapshot->segment.stat.bridge_alive) {
+        problem_add_missing_bridge(out, PROBLEM_WARNING,
+                                   "no pause is stored, and mail under a quota soon waits");
     }
 }
 

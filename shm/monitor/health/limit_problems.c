@@ -176,6 +176,23 @@ void problem_add_counter_override_note(struct problem_list *out, const char *cou
     problem_add(out, &facts, "%s has another limit than in the file", counter);
 }
 
+void problem_add_low_quota_note(const struct slotshare_counter_stat *stat,
+                                struct problem_list *out) {
+    char cost[PROBLEM_PART_MAX];
+    char command[2 * PROBLEM_PART_MAX]; /* so that problem_add() sees if it is too long */
+    const struct problem_facts facts = {.kind = PROBLEM_QUOTA_LOW,
+                                        .node = "",
+                                        .about = stat->name,
+                                        .cost = cost,
+                                        .advice = "details",
+                                        .command = command};
+
+    (void)snprintf(cost, sizeof cost, "%d of %d used within %s", stat->cluster_in_use, stat->limit,
+                   text_duration_seconds(stat->seconds).text);
+    suggested_command_format(command, sizeof command, "slotshare explain", stat->name);
+    problem_add(out, &facts, "%s: nine tenths of the quota are used", stat->name);
+}
+
 void problem_add_for_limit(const struct snapshot *snapshot, const struct counter_row *row,
                            int64_t warn_after_ms, struct problem_list *out) {
     const char *name = row->stat.name;

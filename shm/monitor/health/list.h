@@ -41,6 +41,14 @@ enum {
 #define PROBLEM_PAUSE "pause"
 /** The kind whose `about` is the row of a sender. */
 #define PROBLEM_FLOOD "flood"
+/** The kind whose `about` is PROBLEM_REJECTED_OF and a sender, so that it is hidden like a counter.
+ */
+#define PROBLEM_REJECTED "rejected"
+#define PROBLEM_REJECTED_OF "recipients,sender:"
+/** The kind whose `about` is the counter of a quota that is nearly used up. */
+#define PROBLEM_QUOTA_LOW "quota-low"
+/** The kind that says that `slotshare notify` does not work on a host. */
+#define PROBLEM_NOTIFY "notify"
 /** The `about` of a "file-refused" that nobody has told the bridge to load. */
 #define PROBLEM_EDITED "edited"
 /** Kinds whose `about` is a table. */
@@ -190,6 +198,10 @@ struct problem_table {
 /** Add a table if it is nearly full. */
 void problem_add_if_table_is_full(struct problem_list *out, const struct problem_table *table,
                                   uint32_t used, uint32_t max);
+
+/** Add the problem that no bridge runs on a host that is not known to be a member. */
+void problem_add_missing_bridge(struct problem_list *out, enum problem_level level,
+                                const char *cost);
 
 /** Add the problem that this node has no session. */
 void problem_add_no_session(struct problem_list *out, int64_t since);

@@ -7,7 +7,8 @@
  *   no mail, and a *row* of queued mail for each limit. Mail is *stuck* if it does not leave
  *   although its limits have room.
  * - The *table* of mail, which adds up the rows of all hosts (mail/table.h). Only those sums show
- *   that a sender floods the queue, or that a backlog will bounce before its turn.
+ *   that a sender floods the queue, that most of its recipients do not exist, or that a backlog
+ * will bounce before its turn.
  */
 #include "shm/monitor/health/mail_problems.h"
 
@@ -187,11 +188,12 @@ static void name_sender(const char *sender, const json_t *hosts, char out[PROBLE
     (void)fclose(text);
 }
 
-/* @param hosts  an array with the names of those that have its mail; NULL: a single host */
-static void add_flood(struct problem_list *out, const char *counter, const json_t *hosts,
-                      const char *cost) {
-    const struct sender_name sender = sender_of_counter(counter);
-    char row_name[SLOTSHARE_COUNTER_MAX + 1];
+/* Add an alarm that can mean that a sender is hacked.
+ * @param hosts    an array with the names of those that have its mail; NULL: a single host
+ * @param symptom  follows the sender's name */
+static void add_sender_alarm(struct problem_list *out, struct problem_facts facts,
+                             const json_t *hosts, const char *symptom) {
+    const struct sender_name sender = sender_of_counter(facts.about);
     char who[PROBLEM_PART_MAX];
     char command[2 * PROBLEM_PART_MAX]; /* so that problem_add() sees if it is too long */
 
@@ -199,18 +201,36 @@ static void add_flood(struct problem_list *out, const char *counter, const json_
         return;
     }
 
-    mail_row_name(counter, row_name);
     name_sender(sender.text, hosts, who);
     suggested_command_format(command, sizeof command, "slotshare pause --from", sender.text);
 
-    const struct problem_facts facts = {.kind = PROBLEM_FLOOD,
-                                        .level = PROBLEM_WARNING,
-                                        .node = "",
-                                        .about = row_name,
-                                        .cost = cost,
-                                        .advice = "if the account is hacked, stop it",
-                                        .command = command};
-    problem_add(out, &facts, "%s floods the queue", who);
+    facts.level = PROBLEM_WARNING;
+    facts.node = "";
+    facts.advice = "if the account is hacked, stop it";
+    facts.command = command;
+    problem_add(out, &facts, "%s %s", who, symptom);
+}
+
+static void add_flood(struct problem_list *out, const char *counter, const json_t *hosts,
+                      const char *cost) {
+    char row_name[SLOTSHARE_COUNTER_MAX + 1];
+    const struct problem_facts facts = {.kind = PROBLEM_FLOOD, .about = row_name, .cost = cost};
+
+    mail_row_name(counter, row_name);
+    add_sender_alarm(out, facts, hosts, "floods the queue");
+}
+
+static void add_unknown_recipients(struct problem_list *out, const json_t *sender) {
+    char about[SLOTSHARE_COUNTER_MAX + 1];
+    char cost[PROBLEM_PART_MAX];
+    const struct problem_facts facts = {.kind = PROBLEM_REJECTED, .about = about, .cost = cost};
+
+    (void)snprintf(about, sizeof about, PROBLEM_REJECTED_OF "%s", field_text(sender, "name"));
+    (void)snprintf(cost, sizeof cost,
+                   "within an hour, %" PRId64 " recipients were unknown, and %" PRId64 " accepted",
+                   field_number(sender, "unknown"), field_number(sender, "accepted"));
+    add_sender_alarm(out, facts, json_object_get(sender, "hosts"),
+                     "sends mostly to addresses that do not exist");
 }
 
 void problem_add_flood(struct problem_list *out, const char *counter, const char *cost) {
@@ -279,6 +299,13 @@ void problems_detect_in_mail_table(const json_t *table, struct problem_list *out
         } else if (field_is_true(row, "outlives_queue") &&
                    !field_equals(row, "name", MAIL_ROW_OF_SENDERS)) {
             add_outlives_queue_problem(row, out);
+        }
+    }
+
+    /* The worst come first. Leave room in the list for other problems. */
+    json_array_foreach(json_object_get(table, "senders"), i, row) {
+        if (i < MAIL_REPORT_LIMITS && field_is_true(row, "mostly_unknown")) {
+            add_unknown_recipients(out, row);
         }
     }
 }

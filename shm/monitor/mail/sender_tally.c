@@ -14,8 +14,8 @@
 #include "base/macros.h"
 #include "base/time_units.h"
 #include "conf/base/local_user.h"
-#include "conf/overrides/pause_name.h"
 #include "shm/monitor/mail/limits.h"
+#include "shm/monitor/pauses.h"
 #include "shm/util/cache.h"
 
 enum {
@@ -129,22 +129,6 @@ void sender_tally_note_sending(const char *sender, int64_t now_s) {
 
 /* ---- pauses ---- */
 
-/* A pause of all mail, or of a receiver, is no verdict on this sender. */
-static bool sender_is_paused(slotshare *handle, const char *identity) {
-    const struct slotshare_connection connection = {.binding = identity};
-    struct slotshare_explanation why;
-    if (handle == NULL || slotshare_explain(handle, &connection, &why) != SLOTSHARE_OK) {
-        return false;
-    }
-
-    for (uint32_t i = 0; i < why.count; i++) {
-        if (pause_name_of_counter(why.counter[i].counter).kind == PAUSE_FROM) {
-            return true;
-        }
-    }
-    return false;
-}
-
 static void excuse_all_evidence(struct tally *tally, int64_t now_s) {
     for (size_t i = 0; i < QUARTERS; i++) {
         uint32_t *count = tally->count[i];
@@ -195,13 +179,10 @@ static int compare_heaviest_first(const void *one, const void *other) {
 
 static void report_sender(slotshare *handle, struct mail_report *report, struct tally *tally,
                           int64_t now_s) {
-    char identity[SLOTSHARE_BINDING_MAX + 1];
-    (void)slotshare_with_sender(identity, /* binding = */ NULL, tally->sender);
-
     struct sender_figures figures = add_up_quarters(tally, now_s);
     if (tally->is_paused || sender_figures_unknown(&figures) > 0) {
         tally->cached.used_at = now_s;
-        tally->is_paused = sender_is_paused(handle, identity);
+        tally->is_paused = pauses_hold_sender(handle, tally->sender);
     }
     if (tally->is_paused) {
         excuse_all_evidence(tally, now_s);
@@ -210,6 +191,9 @@ static void report_sender(slotshare *handle, struct mail_report *report, struct 
 
     /* The other hosts can have the rest of the evidence. */
     has_suspect |= sender_figures_unknown(&figures) >= UNKNOWN_RECIPIENTS_MIN / 4;
+
+    char identity[SLOTSHARE_BINDING_MAX + 1];
+    (void)slotshare_with_sender(identity, /* binding = */ NULL, tally->sender);
     memcpy(figures.name, sender_forms(identity_split(identity).sender).counted,
            sizeof figures.name);
     report->sender[report->senders++] = figures;

@@ -595,6 +595,8 @@ json_t *mail_table_merge(const struct mail_host *host, size_t hosts) {
                               "tried_only", rows->tried_only);
     /* clang-format on */
     free(rows->row);
+
+    mail_table_add_senders(table, host, hosts);
     return table;
 }
 

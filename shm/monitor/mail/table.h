@@ -23,6 +23,9 @@ struct mail_host {
 /** Add up the reports of all hosts. This function is pure. @return a new table; NULL: no memory */
 json_t *mail_table_merge(const struct mail_host *host, size_t hosts);
 
+/** Add "senders" and "senders_complete": what became of each sender's recipients on all hosts. */
+void mail_table_add_senders(json_t *table, const struct mail_host *host, size_t hosts);
+
 /** Return the part of a row's name that begins with its sender; NULL: it has none. */
 const char *mail_row_sender(const char *name);
 

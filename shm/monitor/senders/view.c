@@ -18,6 +18,7 @@
 #include "shm/monitor/pauses.h"
 #include "shm/monitor/senders/limit.h"
 #include "shm/monitor/senders/queue.h"
+#include "shm/monitor/senders/results.h"
 #include "shm/monitor/senders/title.h"
 #include "shm/monitor/sentence.h"
 #include "shm/monitor/suggested_command.h"
@@ -388,6 +389,7 @@ static void describe_candidate(const struct sender_survey *survey, struct candid
     json_t *limits = list_limits(survey, candidate);
     json_t *queue =
         sender_queue_json(&survey->snapshot, candidate->counted, candidate->envelope, limits);
+    json_t *results = sender_results_json(survey->snapshot.mail, candidate->counted);
     json_t *pauses = json_array();
     add_pauses(survey, candidate->sender, /* is_envelope = */ false, pauses);
     add_pauses(survey, candidate->envelope, /* is_envelope = */ true, pauses);
@@ -397,6 +399,7 @@ static void describe_candidate(const struct sender_survey *survey, struct candid
     const bool waits_by_address =
         has_queue && *candidate->envelope != '\0' && json_array_size(pauses) > 0;
     bool has_mail = has_queue && !field_is_true(queue, "shared") && !waits_by_address;
+    has_mail |= field_number(results, "accepted") + field_number(results, "rejected") > 0;
     size_t i;
     const json_t *limit;
     json_array_foreach(limits, i, limit) {
@@ -413,11 +416,12 @@ static void describe_candidate(const struct sender_survey *survey, struct candid
 
     candidate->out = sender_json(candidate->counted, limits);
     /* clang-format off */
-    (void)json_object_update_new(candidate->out, json_pack("{s:b, s:o, s:o, s:o}",
+    (void)json_object_update_new(candidate->out, json_pack("{s:b, s:o, s:o, s:o, s:o*}",
         "seen", has_mail || waits_by_address,
         "remark", remark_json(survey, candidate, has_own_limit),
         "pauses", pauses,
-        "queue", queue));
+        "queue", queue,
+        "results", results));
     /* clang-format on */
 }
 

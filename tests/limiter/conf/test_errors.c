@@ -389,7 +389,19 @@ TEST(enforce) {
          "4: enforce is set twice in this section, first in line 3: remove one\n"},
         {"[defaults]\n" MAX "1\n",
          "2: unknown option \"cluster_max_outbound_connections\": this section has enforce, "
-         "back_off, first, too_many, too_fast, blocked, ignored\n"},
+         "back_off, first, notify, too_many, too_fast, blocked, ignored\n"},
+        {"[defaults]\nnotify = a@b.example, c@d.example\n",
+         "2: notify = a@b.example, c@d.example: write one plain address in ASCII, such as "
+         "postmaster@example.org. For several, name an alias\n"},
+        {"[defaults]\nnotify = -oQ\n", "2: notify = -oQ: write one plain address in ASCII, such as "
+                                       "postmaster@example.org. For several, name an alias\n"},
+        {"[limit \"l\"]\ncount_per = sender\nmessage_rate = 1/h\npause_when = yes\n",
+         "4: pause_when = yes: write rejected, flood or both, or remove the line\n"},
+        {"[limit \"l\"]\nmessage_rate = 1/h\npause_when = rejected\n",
+         "3: pause_when needs a limit for senders: move it to a [limit] with count_per = sender, "
+         "or with senders\n"},
+        {"[limit \"l\"]\nsenders = a b\nmessage_rate = 1/h\npause_when = Rejected, flood\n",
+         "4: pause_when = flood needs a count for each sender: write count_per = sender\n"},
         {"[defaults]\nenforce = no\n[defaults]\n",
          "3: [defaults] is defined twice, first in line 1: merge them\n"},
         {"[defaults \"x\"]\n", "1: section [defaults \"x\"]: it has no name; " SECTIONS},

@@ -48,7 +48,8 @@ class MailTableTest(Case):
             self.assertEqual(lines[2:4], table)
             self.assertEqual(self.on_terminal("--verbose"), self.call(SLOTSHARE, "status")[1].splitlines())
             self.assertIn("\n".join(table), self.call(SLOTSHARE, "status")[1])
-            self.assertEqual(self.status()["mail"], {"untried": 0, "uncounted_on": [], "left_out": False, "tried_only": False, "limits": [{
+            self.assertEqual(self.status()["mail"], {"untried": 0, "uncounted_on": [], "left_out": False, "tried_only": False,
+                                                     "senders": [], "senders_complete": False, "limits": [{
                 "name": "limit:google", "state": "queued", "connections": 5, "connection_limit": 5, "queued": 4210,
                 "sent_per_minute": 610, "oldest_ms": 420000, "empty_in_ms": 415000, "opens_at": None, "floods": False,
                 "outlives_queue": False, **dict.fromkeys(OUTCOME_FIELDS)}]})

@@ -269,6 +269,9 @@ def run_bridge_in_background(config: str) -> None:
         if loop.poll() is not None and not bridge_runs():
             errors.seek(0)
             raise OSError(errors.read().strip())
+    # The unit of the bridge wants this one. It changes its user by itself.
+    subprocess.Popen(["slotshare", "notify", "--every", "15"], stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL,
+                     stderr=subprocess.DEVNULL, cwd="/", start_new_session=True, env={"PATH": f"{BIN}:/usr/sbin:/usr/bin:/bin"})
 
 
 def start_bridge(config: str) -> None:

@@ -142,6 +142,7 @@ static void print_sender(const json_t *sender) {
     json_array_foreach(limits, i, each) {
         print_limit(each);
     }
+    print_sentence("results", field_text(json_object_get(sender, "results"), "text"));
     print_sentence("queue", field_text(json_object_get(sender, "queue"), "text"));
     json_array_foreach(limits, i, each) {
         if (*field_text(each, "command") != '\0') {
@@ -228,25 +229,27 @@ const struct command command_sender = {
                 "slotshare sender bob@shop.example",
     .details =
         "For NAME: each limit for senders, what all hosts have used of it, when more is free, its\n"
-        "pauses, the queued mail that these hold, and the command that raises a limit. NAME is\n"
-        "written as for 'slotshare pause --from'. If no mail of it counts, the senders whose name\n"
-        "contains it follow. Without NAME: the 20 senders that have used the most, each with its\n"
-        "most used limit.\n"
+        "pauses, the queued mail that these hold, how many of its recipients were accepted and\n"
+        "rejected in the last hour, and the command that raises a limit. NAME is written as for\n"
+        "'slotshare pause --from'. If no mail of it counts, the senders whose name contains it\n"
+        "follow. Without NAME: the 20 senders that have used the most, each with its most used\n"
+        "limit.\n"
         "\n"
         "Mail counts for one window of its limit, so the sender of older mail is not known. The\n"
         "usage of other hosts is about a second old. A host reports its 20,000 most used rates,\n"
         "and keeps 65,536 of all hosts. A line that begins with 'unknown' says what can be\n"
         "missing. Mail servers report the 20 longest queues, and not the sender of mail that\n"
-        "waits for a receiver.\n"
+        "waits for a receiver. They report the results of their 128 busiest senders.\n"
         "\n"
         "JSON: senders, an array; more: the list is cut; gaps, an array of host, text and cause\n"
         "(no-bridge, silent, starting, table-full). With NAME also matches, an array as senders.\n"
         "A sender has sender, kind (login, address, user, domain), title, hosts and limits. With\n"
         "NAME also seen (some of its mail counts or waits), remark, pauses (pause, until, user,\n"
-        "reason, text, command) and queue (held, shared, text). A limit has counter, section,\n"
-        "unit, seconds, limit, used, left, set_aside, is_complete (false: more can be used),\n"
-        "more_at, hosts, shared, per_node, observed, file_limit, cause, until, text, notes and\n"
-        "command. Times are in seconds since 1970, and what is not known is null or absent.",
+        "reason, text, command), queue (held, shared, text) and results (accepted, rejected,\n"
+        "unknown, is_complete, text). A limit has counter, section, unit, seconds, limit, used,\n"
+        "left, set_aside, is_complete (false: more can be used), more_at, hosts, shared,\n"
+        "per_node, observed, file_limit, cause, until, text, notes and command. Times are in\n"
+        "seconds since 1970, and what is not known is null or absent.",
     .options = option_rows,
     .operands = "<name>",
     .exits = "  0      printed, also if nothing is known of NAME\n"

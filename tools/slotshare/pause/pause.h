@@ -27,6 +27,9 @@ static inline bool pause_options_are_given(const struct pause_options *options) 
     return options->from != NULL || options->to != NULL || options->all;
 }
 
+/** Set a pause as `pause --from WHO` does, but print only errors. @return whether it is set */
+bool pause_sender_quietly(const struct bridge_client *client, const char *who);
+
 /** End a pause, and print the result. @return the exit status */
 int pause_end(const struct command *self, const struct bridge_client *client,
               const struct pause_options *options);
