@@ -120,3 +120,19 @@ tests:
               runbook: "/usr/share/doc/slotshare/docs/runbook.md#slotsharelimitfull"
               summary: host:a'`b` has refused connections for 10 minutes, so mail waits
               description: "To see why, run on any host: slotshare explain 'host:a'\\''`b`'"
+
+  - interval: 1m
+    name: a sender with unknown recipients has an alert of its own
+    input_series:
+      - series: 'slotshare_trouble_seconds{job="slotshare", instance="mta1", kind="rejected", level="warning"}'
+        values: 0+60x9
+    alert_rule_test:
+      - {eval_time: 5m, alertname: SlotshareTrouble}
+      - eval_time: 5m
+        alertname: SlotshareSenderRejected
+        exp_alerts:
+          - exp_labels: {severity: warning, job: slotshare}
+            exp_annotations:
+              runbook: "/usr/share/doc/slotshare/docs/runbook.md#a-hacked-account"
+              summary: Most recipients of a sender do not exist
+              description: "Its account may be hacked. Who it is, and how to stop it: sudo slotshare status"
