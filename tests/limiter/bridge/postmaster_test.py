@@ -123,7 +123,7 @@ class Pauses(Case):
             self.assertEqual(self.pauses(), ["--from login:eve@shop.example", "--from uid:4242"])
             self.assertEqual(self.kinds(), ["flood"] + ["rejected"] * 4)
 
-            text = "".join(one.get_content() for one in self.take_mail())
+            text = "".join(one.get_content().split("Unchanged:")[0] for one in self.take_mail())
             self.assertEqual(text.count("PAUSED: --from uid:4242; by pause_when: within an hour, 170 recipients were unknown, and 30 "
                                         "accepted; to end the pause: slotshare resume --from uid:4242"), 1, text)
             self.assertIn("results  in the last hour, 180 recipients were accepted, and 20 rejected; at least 20 of those do not exist\n",
@@ -173,6 +173,15 @@ class Notices(Case):
             self.serve(self.node)
             self.no_mail()
         self.assertRegex(self.one_mail()["Subject"], "ended: Postfix reaches no receiver$")
+
+    def test_a_state_of_format_1_opens(self):
+        self.begin(EACH + NOTIFY)
+        self.end_service(self.node)
+        Path(self.node.state, "mta1.notified").write_text(
+            '{"format":1,"told":{"unreachable  ":{"kind":"unreachable","level":1,"what":"as it was","is_mine":true}},'
+            '"floods":{"eve":{"seen_at":1800000000,"paused_at":1800000000}},"due_at":0}')
+        self.serve(self.node)
+        self.assertRegex(self.one_mail()["Subject"], "ended: as it was")
 
     def test_a_dead_bridge_and_a_broken_file_are_reported(self):
         self.begin(EACH + NOTIFY)
@@ -259,7 +268,9 @@ class InACluster(Case):
                 for node in self.nodes:
                     wait_for("the pause", lambda node=node: self.pauses(node) == ["--from login:eve"])
                 self.assertRegex(self.one_mail()["Subject"], "^slotshare on mta1: PAUSED: --from login:eve")
-            self.assertRegex(self.one_mail()["Subject"], "ended: sender eve on mta2, mta3 sends mostly to addresses that do not exist$")
+            mail = self.one_mail()
+            self.assertRegex(mail["Subject"], "ended: sender eve on mta2, mta3 sends mostly to addresses that do not exist$")
+            self.assertRegex(mail.get_content(), "Unchanged:\\s+note +PAUSED: --from login:eve")
 
         self.end_service(first)
         self.assertRegex(self.one_mail()["Subject"], "^slotshare on mta2: WARNING: mta1: slotshare notify does not run$")

@@ -18,11 +18,12 @@
 #include <unistd.h>
 
 #include "shm/monitor/format/tables.h"
-#include "shm/monitor/senders/title.h"
 #include "shm/monitor/suggested_command.h"
 #include "tools/lib/print.h"
 #include "tools/slotshare/commands.h"
 #include "tools/slotshare/notify/round.h"
+
+#define RUNBOOK "/usr/share/doc/slotshare/docs/runbook.md"
 
 enum {
     SUBJECT_MAX = 160,
@@ -169,22 +170,26 @@ static FILE *begin_letter(const struct round *round, const char *label, const ch
     return out;
 }
 
-/* Write the problems that `left_out` lacks, so that each mail shows all that is wrong. */
+/* Write the problems and pauses that are no news, so that each mail shows all that is wrong. A
+ * pause ends its sender's alarm, and that end alone would read as if all were well. */
 static void write_other_problems(FILE *out, const struct round *round,
-                                 const struct problem_list *left_out) {
-    const struct problem_list *all = round->problems;
-    struct problem_list others;
+                                 const struct problem_list *news) {
+    struct problem_list others = *round->problems;
+    size_t i;
+    const json_t *pause;
 
-    problem_list_init(&others, "");
-    for (const struct problem *row = all->row; row < all->row + all->count; row++) {
-        if (row->level > PROBLEM_NOTE &&
-            problem_list_find(left_out, row->kind, row->node, row->about) == NULL) {
-            problem_insert(&others, row);
-        }
+    while (others.count > 0 && others.row[others.count - 1].level == PROBLEM_NOTE) {
+        others.count--;
+    }
+    json_array_foreach(round->snapshot->pauses, i, pause) {
+        problem_add_pause_note(&others, pause);
+    }
+    for (const struct problem *row = news->row; row < news->row + news->count; row++) {
+        problem_remove(&others, problem_list_find(&others, row->kind, row->node, row->about));
     }
 
     if (others.count > 0) {
-        fputs("Other problems:\n\n", out);
+        fputs("Unchanged:\n\n", out);
         tables_print_problem_list(out, &others);
         fputc('\n', out);
     }
@@ -241,7 +246,7 @@ bool letter_send_news(const struct round *round, const struct news *news,
     if (news->has_pause) {
         fputs("The mail of a paused sender stays in the queue, and leaves when the pause ends.\n"
               "If the account is hacked, first change its password, and delete that mail.\n"
-              "'sudo slotshare pause --from WHO' prints the commands for that.\n\n",
+              "The commands are in " RUNBOOK "#a-hacked-account\n\n",
               out);
     }
     json_array_foreach(news->ended, i, text) {
