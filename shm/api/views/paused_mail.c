@@ -15,6 +15,10 @@ static bool is_any_pause(const struct pause_name *name) {
     return name->kind != PAUSE_NONE;
 }
 
+static bool is_pause_of_senders(const struct pause_name *name) {
+    return name->kind == PAUSE_FROM;
+}
+
 static uint64_t longest_pause_ms(slotshare *handle, const struct slotshare_connection *connection,
                                  bool (*counts)(const struct pause_name *name)) {
     struct ruleset_matches matches;
@@ -41,7 +45,8 @@ uint64_t slotshare_private_pause_ms(slotshare *handle,
     return longest_pause_ms(handle, connection, is_any_pause);
 }
 
-uint64_t slotshare_private_address_pause_ms(slotshare *handle, const char *name) {
+static uint64_t longest_pause_of_name_ms(slotshare *handle, const char *name,
+                                         bool (*counts)(const struct pause_name *name)) {
     char identity[SLOTSHARE_BINDING_MAX + 1];
     if (name[0] == '\0' || slotshare_uses_senders(handle) == 0 ||
         slotshare_with_sender(identity, NULL, name) != SLOTSHARE_OK) {
@@ -49,5 +54,13 @@ uint64_t slotshare_private_address_pause_ms(slotshare *handle, const char *name)
     }
 
     const struct slotshare_connection connection = {.binding = identity};
-    return longest_pause_ms(handle, &connection, pause_holds_addresses);
+    return longest_pause_ms(handle, &connection, counts);
+}
+
+uint64_t slotshare_private_address_pause_ms(slotshare *handle, const char *name) {
+    return longest_pause_of_name_ms(handle, name, pause_holds_addresses);
+}
+
+uint64_t slotshare_private_sender_pause_ms(slotshare *handle, const char *name) {
+    return longest_pause_of_name_ms(handle, name, is_pause_of_senders);
 }
