@@ -25,6 +25,7 @@ import mailserver
 PATIENCE_S = 30
 REFUSAL, REPLY = "the probe refuses this", "451 4.3.0 the probe defers this"
 LOGIN, RECIPIENTS = "probe-login", ["a@probe.invalid", "b@probe.invalid"]
+SENDER_WORD = 7  # of the request "job"
 INHERITED = ("command_directory", "daemon_directory", "meta_directory", "shlib_directory", "mail_owner", "setgid_group")
 QUEUES = "incoming", "active", "deferred", "defer", "bounce", "trace", "corrupt", "private", "public", "maildrop", "data"
 MASTER_CF = """\
@@ -196,7 +197,7 @@ def failed_assumptions(library: str, by_sender: bool = False) -> list[str]:
         return ["see its connections"]
     if "temporarily suspended" in log:
         return ["defer one sender's mail without that of the others"]
-    named = {request.split()[-1] for request in peers.requests if request.startswith("job ")}
+    named = {request.split(" ")[SENDER_WORD] for request in peers.requests if request.startswith("job ")}
     holds = {"see the sender of a message": senders <= named or not by_sender,
              "see its service and queue file": peers.has("job 1 probe ") and not peers.has("job 1 probe -"),
              "refuse a connection": peers.sessions == 1,

@@ -27,6 +27,7 @@
  *
  * The *hand-over* lets the session on the socket to tlsproxy inherit the verdict of connect(). */
 #include <errno.h>
+#include <stdio.h>
 #include <string.h>
 
 #include "base/macros.h"
@@ -251,6 +252,13 @@ void session_after_write(int fd, enum layer layer, const char *data, ssize_t siz
 }
 
 static void report_reply(const char *reply) {
+    char acceptance[sizeof "250 4294967295"];
+
+    if (reply[0] == '2') {
+        (void)snprintf(acceptance, sizeof acceptance, "250 %u",
+                       dialogue_accepted_recipients(&session.dialogue));
+        reply = acceptance;
+    }
     delivery_report_smtp_reply(reply, session.dialogue.has_mail);
 }
 

@@ -11,6 +11,7 @@
 
 #include <slotshare/stat.h>
 
+#include "include/private/pauses.h"
 #include "tools/adapters/lib/service/events.h"
 #include "tools/adapters/postfix/watcher/base/keeper.h"
 #include "tools/adapters/postfix/watcher/base/problems.h"
@@ -111,6 +112,10 @@ bool segment_limits_depend_on_sender(void) {
 
 bool segment_config_depends_on_sender(void) {
     return slotshare_uses_senders(segment.handle) == CONFIG_USES_SENDERS;
+}
+
+bool segment_sender_is_paused(const char *sender) {
+    return slotshare_private_sender_pause_ms(segment.handle, sender) > 0;
 }
 
 int segment_note_result(int result) {

@@ -23,6 +23,9 @@ bool segment_limits_depend_on_sender(void);
 /** The same without paces. */
 bool segment_config_depends_on_sender(void);
 
+/** Does a pause name this sender? One of a receiver or of all mail does not. */
+bool segment_sender_is_paused(const char *sender);
+
 /** Pass the result of each call of the library through this, which notices when the segment has
  * become obsolete. @return result */
 int segment_note_result(int result);

@@ -9,12 +9,14 @@
  * - A *pace* is a limit that slotshare derives from a receiver's refusals. */
 #include <string.h>
 
+#include "base/macros.h"
 #include "tools/adapters/postfix/watcher/base/connection.h"
 #include "tools/adapters/postfix/watcher/base/problems.h"
 #include "tools/adapters/postfix/watcher/base/recent.h"
 #include "tools/adapters/postfix/watcher/base/route.h"
 #include "tools/adapters/postfix/watcher/deliveries/job.h"
 #include "tools/adapters/postfix/watcher/deliveries/job_deferral.h"
+#include "tools/adapters/postfix/watcher/deliveries/tally.h"
 #include "tools/adapters/postfix/watcher/queue/queue.h"
 
 /* Could Postfix choose host[i] at its next attempt instead of this route, with hope of success? */
@@ -73,6 +75,7 @@ void job_defer(struct job *job, const struct route *route, const char *reason) {
     }
 
     job_end_detour(job);
+    tally_note_held(job, route);
     if (is_left_to_back_off(job, route)) {
         resume_forget(job);
         backlog_add(ONLY_SUSPENDED_MAIL, job->born_at, route, &(struct equal_hosts){0},
@@ -92,6 +95,17 @@ void job_refuse(struct job *job, const struct route *route) {
     char reason[REASON_TEXT_BYTES];
     route_explain_refusal(route, job->recipients, reason, sizeof reason);
     job_defer(job, route, reason);
+}
+
+void job_refuse_bounce(struct job *job, const struct route *route) {
+    char reason[REASON_TEXT_BYTES];
+    route_explain_refusal(route, /* recipients = */ 1, reason, sizeof reason);
+
+    job_end_detour(job);
+    backlog_add(job->queue_id, job->born_at, route, &(struct equal_hosts){0},
+                MAX(job->unsettled, 1U), /* is_aborted = */ false);
+    tally_note_held(job, route);
+    job_send_verdict(job, VERDICT_DEFER, reason);
 }
 
 void job_retry_after_detour(const struct job *job) {

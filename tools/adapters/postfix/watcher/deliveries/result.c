@@ -84,14 +84,8 @@ void result_note_refusal(struct job *job, const struct route *route, const char 
     }
 }
 
-/* Was the job's last request for a port on this host that needs no slot? */
-static bool went_to_content_filter(const struct job *job) {
-    const struct request *last = &job->request;
-    return is_loopback(last->address) && !settings_address_needs_slot(last->address, last->port);
-}
-
 void result_record_failure(struct job *job, const struct request *done) {
-    if (job->result.progress == PROGRESS_NONE && went_to_content_filter(job)) {
+    if (job->result.progress == PROGRESS_NONE && job->goes_to_filter) {
         record_at_filter(job, done->outcome);
         return;
     }

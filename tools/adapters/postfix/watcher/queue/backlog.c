@@ -86,7 +86,7 @@ static void warn_of_overflow(void) {
     problem_set(PROBLEM_LISTING,
                 "slotshare retries at most %d deferred messages, and has room for no more than the "
                 "present %zu, so the others wait for Postfix's own retries: raise their limit, or "
-                "hold mail with 'postsuper -h'",
+                "hold mail with 'postsuper -h ALL deferred'",
                 MESSAGES_MAX, backlog_count());
 }
 

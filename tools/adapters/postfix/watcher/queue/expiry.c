@@ -12,19 +12,24 @@
  * copy of a queue has new files, too, and no new lifetimes. So the age of a file overrides the
  * listing only if the file was made while this Postfix ran.
  *
- * Only root can keep Postfix from that bounce if a limit stays closed, so the operator is warned
- * when three quarters of the lifetime have passed, and again during the last attempt, for which
- * Postfix lists no reason.
+ * The shim keeps a paused sender's mail young (lib/lifetime.h), which no listing shows either.
+ *
+ * Otherwise, only root can keep Postfix from that bounce if a limit stays closed, so the operator
+ * is warned when three quarters of the lifetime have passed, and again during the last attempt, for
+ * which Postfix lists no reason.
  */
 #include <stdio.h>
 #include <string.h>
 #include <sys/stat.h>
 #include <time.h>
 
+#include "base/macros.h"
 #include "base/time_units.h"
 #include "shm/util/text.h"
 #include "tools/adapters/postfix/watcher/base/problems.h"
+#include "tools/adapters/postfix/watcher/base/segment.h"
 #include "tools/adapters/postfix/watcher/base/settings.h"
+#include "tools/adapters/postfix/watcher/queue/pseudonyms.h"
 #include "tools/adapters/postfix/watcher/queue/queue.h"
 #include "tools/adapters/postfix/watcher/queue/table.h"
 
@@ -91,6 +96,14 @@ static void note_old_message(const struct listed_message *message, int64_t lifet
     }
 }
 
+static bool sender_is_paused(const struct listed_message *message) {
+    char sender[SENDER_BYTES];
+
+    memcpy(sender, message->sender, sizeof sender);
+    pseudonym_resolve(sender);
+    return segment_sender_is_paused(sender);
+}
+
 void expiry_note_message(const struct listed_message *message) {
     enum { AHEAD_S = 600 }; /* much longer than the pause between two listings */
     const int64_t age_s = time(NULL) - message->arrival;
@@ -98,7 +111,7 @@ void expiry_note_message(const struct listed_message *message) {
         message->is_notice ? lifetimes_of_bounces_s() : lifetimes_of_mail_s();
 
     const bool waits_for_limit = message->has_route_tag && !message->is_held;
-    if (waits_for_limit && age_s >= lifetime_s - lifetime_s / 4) {
+    if (waits_for_limit && age_s >= lifetime_s - lifetime_s / 4 && !sender_is_paused(message)) {
         note_endangered_message(message, message->arrival + lifetime_s);
     }
     /* The lifetime of bounces is never the longer one. */
@@ -113,10 +126,10 @@ void expiry_end_listing(void) {
     } else {
         problem_set(PROBLEM_EXPIRY,
                     "a limit has held back %u message%s for so long that Postfix can bounce the "
-                    "first, %s, from %s on, unless it was requeued: raise the limit that 'mailq' "
-                    "names, hold such mail with 'postsuper -h' and release it later with "
-                    "'postsuper -r', or keep it for "
-                    "longer: %s",
+                    "first, %s, from %s on, unless it was requeued or its sender was paused: "
+                    "raise the limit that 'mailq' names, hold such mail with "
+                    "'postsuper -h ID deferred' and release it later with 'postsuper -r', or keep "
+                    "it for longer: %s",
                     endangered.count, endangered.count == 1 ? "" : "s", endangered.queue_id,
                     text_day_and_time(endangered.expires_at).text,
                     command_to_extend_lifetimes(time(NULL) - endangered.first_arrival).text);
@@ -134,7 +147,7 @@ bool postfix_was_running_at(int64_t time_s) {
     return stat("pid/master.pid", &pid_file) == 0 && pid_file.st_mtime <= time_s;
 }
 
-bool expiry_is_last_attempt(const char *queue_id, int64_t born_at, bool is_original) {
+bool expiry_is_last_attempt(const char *queue_id, int64_t lives_since, bool is_original) {
     const uint64_t key = table_key(0, queue_id);
     const struct old_message *known = table_find(&being_listed, key);
     if (known == NULL) {
@@ -142,14 +155,26 @@ bool expiry_is_last_attempt(const char *queue_id, int64_t born_at, bool is_origi
     }
 
     if (known == NULL) {
-        return time(NULL) + MARGIN_S >= born_at + lifetimes_of_bounces_s();
+        return time(NULL) + MARGIN_S >= lives_since + lifetimes_of_bounces_s();
     }
 
     /* is_original means that the file was made while this Postfix ran, perhaps by a requeue. Any
      * other file can be a copy, whose creation is later than the start of the message's lifetime.
      * Then the arrival time from the listing applies. */
-    const int64_t began_at = is_original ? born_at : known->arrival;
+    const int64_t began_at = is_original ? lives_since : known->arrival;
     return time(NULL) + MARGIN_S >= began_at + known->lifetime_s;
+}
+
+/* Postfix's back-off grows with a message's age, so younger mail would only be retried more often.
+ * But the rest of its lifetime must outlast the pause until the next attempt. */
+int64_t expiry_age_of_paused_mail_s(bool has_null_sender) {
+    enum {
+        LONGEST_BACKOFF_S = 4000,
+        LEAST_REST_S = 6 * HOUR_S
+    }; /* the first is Postfix's default */
+    const int64_t lifetime_s = has_null_sender ? lifetimes_of_bounces_s() : lifetimes_of_mail_s();
+
+    return MIN(LONGEST_BACKOFF_S, lifetime_s - LEAST_REST_S);
 }
 
 void expiry_warn_of_last_attempts(unsigned count, const char *queue_id, int64_t born_at) {

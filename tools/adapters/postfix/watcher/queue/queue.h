@@ -44,8 +44,11 @@ void expiry_end_listing(void);
 /** Had the present master(8) started by then? time_s: seconds since 1970 */
 bool postfix_was_running_at(int64_t time_s);
 
-/** May this be the last attempt for a message? born_at, is_original: as in struct job */
-bool expiry_is_last_attempt(const char *queue_id, int64_t born_at, bool is_original);
+/** May this be the last attempt for a message? The last two are as in struct job. */
+bool expiry_is_last_attempt(const char *queue_id, int64_t lives_since, bool is_original);
+
+/** Return the age beyond which a paused sender's mail does not grow. It can be negative. */
+int64_t expiry_age_of_paused_mail_s(bool has_null_sender);
 
 /** Warn of so many last attempts that wait for a closed or slow limit, or end that warning.
  * queue_id, born_at: of the oldest message */

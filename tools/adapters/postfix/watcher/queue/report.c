@@ -19,6 +19,7 @@
 #include "tools/adapters/postfix/watcher/base/segment.h"
 #include "tools/adapters/postfix/watcher/base/settings.h"
 #include "tools/adapters/postfix/watcher/deliveries/job.h"
+#include "tools/adapters/postfix/watcher/deliveries/tally.h"
 #include "tools/adapters/postfix/watcher/queue/census.h"
 #include "tools/adapters/postfix/watcher/queue/queue.h"
 
@@ -180,6 +181,7 @@ static struct mail_report *build_report(void) {
     report->lifetime_s = lifetimes_of_mail_s();
     problems_add_to_report(report);
     receiver_health_report(segment.handle, report, now / MS_PER_S);
+    tally_add_to_report(report);
     return report;
 }
 
@@ -205,7 +207,8 @@ void report_update(pid_t master) {
     static struct mail_outcomes reported;
 
     const bool is_due = now >= due_at || census.listed_at != reported_listing ||
-                        outcomes_need_report(&reported, now - reported_at);
+                        outcomes_need_report(&reported, now - reported_at) ||
+                        (tally_needs_report() && now - reported_at >= MIN_PAUSE_MS);
     if (segment.handle == NULL || !is_due) {
         return;
     }
