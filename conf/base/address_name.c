@@ -2,6 +2,7 @@
 /* Turn an envelope sender into its name: see address_name.h. */
 #include "conf/base/address_name.h"
 
+#include <ctype.h>
 #include <strings.h>
 
 #include "base/macros.h"
@@ -70,9 +71,41 @@ static const char *find_original_in_srs(const char *address) {
     return separator + 1;
 }
 
+static bool is_batv_tag(const char *text, size_t length) {
+    enum { TAG_MIN = 9, TAG_MAX = 10 }; /* a key, a day and a hash; some leave out the key */
+    return length >= TAG_MIN && length <= TAG_MAX && isdigit((unsigned char)text[0]) &&
+           strspn(text, "0123456789abcdefABCDEF") >= length;
+}
+
+/* Bounce Address Tag Validation (BATV) signs an envelope sender, in one of these forms:
+ *
+ *     prvs=TAG=USER@DOMAIN
+ *     prvs=USER=TAG@DOMAIN     from an early draft
+ *     btv1==TAG==USER@DOMAIN   Barracuda's
+ *
+ * @return the user from USER on; `user` itself if it has none of them */
+static const char *skip_batv_tag(const char *user) {
+    enum { PREFIX_BYTES = sizeof "prvs=" - 1 };
+    const bool is_prvs = strncasecmp(user, "prvs=", PREFIX_BYTES) == 0;
+    if (!is_prvs && strncasecmp(user, "btv1=", PREFIX_BYTES) != 0) {
+        return user;
+    }
+
+    const char *first = user + PREFIX_BYTES + strspn(user + PREFIX_BYTES, "=");
+    const size_t first_length = strcspn(first, "=@");
+    if (first[first_length] != '=') {
+        return user;
+    }
+
+    const char *second = first + first_length + strspn(first + first_length, "=");
+    const bool ends_in_tag =
+        !is_batv_tag(first, first_length) && is_batv_tag(second, strcspn(second, "@"));
+    return ends_in_tag ? first : second;
+}
+
 /* Write the name as it is before sender_normalize(). */
 static void format_name(const char *address, enum srs_trust trust, bool is_forwarded,
-                        char name[ADDRESS_BYTES]) {
+                        bool reads_batv, char name[ADDRESS_BYTES]) {
     if (address[0] == '\0') {
         name[0] = '\0';
         return;
@@ -96,6 +129,10 @@ static void format_name(const char *address, enum srs_trust trust, bool is_forwa
         }
     }
 
+    if (reads_batv) {
+        user = skip_batv_tag(user);
+    }
+
     const size_t user_length = strcspn(user, "+=@");
     (void)snprintf(name, ADDRESS_BYTES, ENVELOPE_PREFIX "%.*s%s%.*s%s",
                    (int)MIN(user_length, (size_t)USER_MAX), user, at != NULL ? "@" : "",
@@ -105,7 +142,7 @@ static void format_name(const char *address, enum srs_trust trust, bool is_forwa
 void address_name_as_sender(const char *address, enum srs_trust trust, bool is_forwarded,
                             char out[SLOTSHARE_SENDER_MAX + 1]) {
     char name[ADDRESS_BYTES];
-    format_name(address, trust, is_forwarded, name);
+    format_name(address, trust, is_forwarded, /* reads_batv = */ false, name);
     sender_normalize(name, out);
 }
 
@@ -114,6 +151,6 @@ void address_name(const char *address, char out[SLOTSHARE_SENDER_MAX + 1]) {
     char name[ADDRESS_BYTES];
     char respelled[SPELLING_BYTES];
 
-    format_name(unquote(address, unquoted), SRS_ANY, /* is_forwarded = */ false, name);
+    format_name(unquote(address, unquoted), SRS_ANY, /* is_forwarded = */ false, /* reads_batv = */ true, name);
     sender_normalize(spelling_of_sender(name, SPELLING_ASCII, respelled), out);
 }

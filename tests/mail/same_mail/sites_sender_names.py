@@ -71,6 +71,7 @@ def pause_of_an_address(t):
 
     held += t.send(to("one.example", 1, MALLORY), by="sendmail", user="www-data")
     spellings = "Mallory+x@Sender.example", '"mallory"@sender.example', srs(MALLORY), "info@xn--bcher-kva.example"
+    spellings += (f"prvs=0123abcdef={MALLORY}",)
     held += t.send([(sender, "u@one.example") for sender in spellings], login="shop")
     t.until_arrived(t.send(to("one.example", 1, ALICE), login="shop") + t.send(to("one.example", 1, ALICE), by="sendmail", user="www-data"),
                     "other mail passes")
@@ -80,7 +81,7 @@ def pause_of_an_address(t):
     t.finish()
     if t.with_slotshare:
         counted = {name.partition("/")[0]: count for name, count in counted_senders(t).items()}
-        t.require(counted == {"shop": 8, "uid:www-data": 2}, f"counted {counted}")
+        t.require(counted == {"shop": 9, "uid:www-data": 2}, f"counted {counted}")
 
 
 @site(*EXIM)
