@@ -117,7 +117,7 @@ def fork(function):
         die_with_parent()
         function()
         status = 0
-    except Exception:
+    except (Exception, SystemExit):
         traceback.print_exc()
     finally:
         sys.stdout.flush()

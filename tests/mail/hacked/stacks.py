@@ -49,12 +49,12 @@ import email, email.utils, smtplib, sys
 text = sys.stdin.buffer.read()
 to = [word for word in sys.argv[1:] if "@" in word] or [email.utils.parseaddr(email.message_from_bytes(text)["To"])[1]]
 with smtplib.SMTP("127.0.0.1", 25, "localhost") as client:
-    client.sendmail("", to, b"\\r\\n".join(text.splitlines()))
+    client.sendmail("slotshare@mta.sender.example", to, b"\\r\\n".join(text.splitlines()))
 """
 
 
 class HostingPostfix(Postfix):
-    has_local_users = True
+    has_local_users, adapter_with_list = True, "postfix"
 
     def configure(self, has_filter: bool) -> None:
         scanner: dict[str, Any] = {"content_filter": "scan:[127.0.0.1]:10025", "services": [
@@ -67,7 +67,7 @@ class HostingPostfix(Postfix):
 
 
 class HostingExim(EximLight):
-    has_local_users = True
+    has_local_users, adapter_with_list = True, "exim"
 
     def configure(self, has_filter: bool) -> None:
         macros = f"MAIN_LOCAL_INTERFACES = 0.0.0.0\nMAIN_LOCAL_DOMAINS = @ : localhost : {DOMAIN}\nMAIN_HOST_LOOKUP =\n"
@@ -78,7 +78,7 @@ class HostingExim(EximLight):
 
 
 class HostingHaraka(Haraka):
-    has_local_users = False
+    has_local_users, adapter_with_list = False, ""
 
     def configure(self, has_filter: bool) -> None:
         super().configure(quick_retries=True, code=HARAKA_HOOKS % (DOMAIN, FORWARDS) + (HARAKA_FILTER if has_filter else ""),

@@ -133,6 +133,12 @@ class Story:
 class Limited(Story):
     """The limit stops the spam, `status` raises the alarm, and the operator's pause also holds mail that needs no connection."""
 
+    def check_long_list(self, hacked: Customer, mail: Mail) -> None:
+        command = f"slotshare {self.scene.server_class.adapter_with_list} list --long --sender {hacked.name} 2>/dev/null"
+        lines = [line.split() for server in self.scene.servers for line in server.host.run("sh", "-c", command, check=False).splitlines()]
+        listed = sorted((words[3], sorted(words[4:])) for words in lines)
+        self.scene.require(listed == sorted((f"<{sender}>", sorted(to)) for sender, to in mail), f"list --long has {listed}")
+
     def play(self) -> None:
         scene, limit = self.scene, self.form.limit
         self.begin(LIMITS.format(limit=limit, more=""))
@@ -151,7 +157,10 @@ class Limited(Story):
         late = Customer("trudy")
         scene.servers[0].host.run("slotshare", "pause", "--from", late.name)
         self.hacked.append(late)
-        self.check_held(scene.send_as(late, spam(late, 10, only_dead_domains=True) + spam(late, 10)))
+        mail = spam(late, 10, only_dead_domains=True) + spam(late, 10)
+        self.check_held(scene.send_as(late, mail))
+        if scene.server_class.adapter_with_list:
+            self.check_long_list(late, mail)
 
         scene.until("status has the alarm for both", lambda: all(one.name in " ".join(scene.alarms()) for one in self.hacked[:2]),
                     progress=lambda: 0)
