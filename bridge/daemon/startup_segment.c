@@ -31,6 +31,7 @@
 #include "bridge/daemon/driver/commit.h"
 #include "bridge/daemon/driver/notes.h"
 #include "bridge/daemon/overrides/from_single_host.h"
+#include "bridge/daemon/overrides/user_store.h"
 #include "bridge/daemon/startup_segment.h"
 
 enum {
@@ -263,6 +264,8 @@ static int copy_pending_config_to_segment(struct daemon *daemon, char *error, si
 
 int daemon_open_segment(struct daemon *daemon, char *error, size_t error_size) {
     const struct configs *configs = &daemon->configs;
+
+    daemon_users_restore_member(daemon);
     const int result = control_open_member_segment(daemon->control, configs->committed.conf,
                                                    configs->pending.conf, error, error_size);
 

@@ -12,6 +12,7 @@
 #include "bridge/daemon/base/last_good.h"
 #include "bridge/daemon/overrides/pause_store.h"
 #include "bridge/daemon/overrides/throttle_store.h"
+#include "bridge/daemon/overrides/user_store.h"
 #include "conf/check/continuity.h"
 #include "conf/check/truncation.h"
 
@@ -98,6 +99,7 @@ int daemon_restore_single_host(struct daemon *daemon, char *error, size_t error_
 
     if (result == 0) {
         daemon_pauses_restore(daemon);
+        daemon_users_restore_single_host(daemon);
     }
     return result;
 }

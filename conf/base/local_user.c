@@ -32,8 +32,14 @@ bool local_user_number(const char *sender, char *out) {
     return length > 0;
 }
 
+bool local_user_is_of_this_host(const char *listed) {
+    const size_t length = length_of_number(listed);
+    return length > 0 && strcmp(listed + length, USER_OF_HOST) == 0;
+}
+
 struct sender_forms sender_forms(const char *sender) {
     struct sender_forms forms;
+    *forms.here = '\0';
     *stpncpy(forms.counted, sender, SLOTSHARE_SENDER_MAX) = '\0';
     if (!local_user_number(sender, forms.also)) {
         return forms;
@@ -45,6 +51,7 @@ struct sender_forms sender_forms(const char *sender) {
         memcpy(forms.also + length, "/", sizeof "/");
     } else if (rest[1] != '\0' && strncmp(rest, USER_OF_HOST, strlen(USER_OF_HOST)) != 0) {
         (void)snprintf(forms.counted, sizeof forms.counted, USER_PREFIX "%s", rest + 1);
+        (void)stpcpy(stpcpy(forms.here, forms.also), USER_OF_HOST);
     }
     return forms;
 }

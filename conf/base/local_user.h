@@ -10,8 +10,9 @@
  *     uid:1000                  itself       uid:1000/     no name is known
  *     uid:1000/host:192.0.2.1   itself       uid:1000      a user of that other host
  *
- * "uid:1000/" lets a pause of web1 hold its queued mail after the account is deleted, without
- * holding the next user who gets that number.
+ * A pause of web1 must hold its queued mail after the account is deleted, and after the next user
+ * has got its number. So on a host that has web1, the pause also lists "uid:1000/", and
+ * "uid:1000/host:". That stands for any named user 1000 of this host, but for none of another.
  *
  * No directory such as LDAP is asked. It can be slow or down, which would stall mail, or give a
  * user a second name and so a second quota. Its users have one number on all hosts, and count by
@@ -29,10 +30,14 @@ static inline bool sender_is_local_user(const char *sender) {
 /** Return whether what follows USER_PREFIX is a number as in the table, and not a name. */
 bool local_user_is_number(const char *user);
 
+/** Return whether a listed name has the form "uid:1000/host:". */
+bool local_user_is_of_this_host(const char *listed);
+
 /** The two right columns of the table. Any other sender counts as itself. */
 struct sender_forms {
     char counted[SLOTSHARE_SENDER_MAX + 1];
     char also[SLOTSHARE_SENDER_MAX + 1]; /**< "": none */
+    char here[SLOTSHARE_SENDER_MAX + 1]; /**< of a named user, as "uid:1000/host:"; "": none */
 };
 
 /** @param sender  normalized */

@@ -114,6 +114,18 @@ static bool lists_prefix_of(const struct conf_limit *limit, const struct conf_se
     return false;
 }
 
+uint32_t section_sort_unique_selectors(struct conf_selector *list, uint32_t count) {
+    uint32_t kept = 0;
+
+    qsort(list, count, sizeof *list, section_compare_selectors);
+    for (uint32_t i = 0; i < count; i++) {
+        if (kept == 0 || section_compare_selectors(&list[kept - 1], &list[i]) != 0) {
+            list[kept++] = list[i];
+        }
+    }
+    return kept;
+}
+
 bool section_lists_name(const struct conf *conf, const struct conf_limit *limit, uint8_t part,
                         const char *name) {
     const struct conf_selector *selector = &conf->selector[limit->selector];

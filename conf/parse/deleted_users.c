@@ -1,86 +1,211 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Keep the numbers of deleted users in the limits that list them, so that their queued mail stays
- * limited.
+ * Keep the numbers of named users from one rule set to the next: see deleted_users.h.
  *
  * For "senders = uid:alice", the parser adds a second *selector*, or listed name, with the user's
- * number, such as uid:1001, because mail servers pass only the number. Once the account is deleted,
- * the parser cannot find that number. So it is taken from the same [limit] of the rule set in
- * force.
+ * number, such as uid:1001, because mail servers pass only the number. A pause does likewise. Once
+ * the account is gone, neither can find that number again.
  */
 #include "conf/parse/deleted_users.h"
 
 #include <stdlib.h>
 #include <string.h>
 
+#include "conf/base/local_user.h"
 #include "conf/base/parser.h"
-#include "conf/base/sender.h"
 #include "conf/check/senders.h"
+#include "conf/overrides/pause.h"
+#include "conf/ruleset/format.h"
 
-/* Return whether the limit lists a sender uid:NAME for which this host has no account. */
-static bool names_deleted_user(const struct conf *conf, const struct conf_limit *limit) {
+/* ---- reading a rule set ---- */
+
+/* The senders that one rule lists. Other processes can write to the rule set meanwhile. */
+struct listed_senders {
+    const struct compiled *compiled;
+    uint32_t first, count;
+    char limit[SLOTSHARE_BINDING_MAX + 1];
+};
+
+static struct listed_senders senders_of_rule(const struct compiled *compiled, uint32_t index) {
+    const struct compiled_rule *rule = &compiled->rule[index];
+    struct listed_senders list = {compiled, load32(&rule->selector), load32(&rule->selectors), ""};
+
+    if ((uint64_t)list.first + list.count > compiled->selectors) {
+        list.count = 0;
+    }
+    *compiled_copy_string(compiled, &rule->binding, SLOTSHARE_BINDING_MAX, list.limit) = '\0';
+    return list;
+}
+
+/* @return `out`, which is "" for a selector of another kind */
+static const char *copy_sender(const struct listed_senders *list, uint32_t index,
+                               char out[SLOTSHARE_SENDER_MAX + 1]) {
+    const struct compiled_selector *selector = &list->compiled->selector[list->first + index];
+
+    *out = '\0';
+    if (load32(&selector->part) == CONF_PART_SENDER) {
+        *compiled_copy_string(list->compiled, &selector->name, SLOTSHARE_SENDER_MAX, out) = '\0';
+    }
+    return out;
+}
+
+/* @param wanted  NULL: any user that is listed by name */
+static bool lists_user(const struct listed_senders *list, const char *wanted) {
+    char sender[SLOTSHARE_SENDER_MAX + 1];
+
+    for (uint32_t i = 0; i < list->count; i++) {
+        if (sender_names_user(copy_sender(list, i, sender)) &&
+            (wanted == NULL || strcmp(sender, wanted) == 0)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static void write_numbers(FILE *out, const struct listed_senders *list) {
+    char sender[SLOTSHARE_SENDER_MAX + 1];
+    char number[SLOTSHARE_SENDER_MAX + 1];
+
+    for (uint32_t i = 0; i < list->count; i++) {
+        if (local_user_number(copy_sender(list, i, sender), number)) {
+            fprintf(out, "%s %s\n", sender, list->limit);
+        }
+    }
+}
+
+char *ruleset_user_numbers(const struct ruleset *rules) {
+    struct compiled compiled;
+    char *text = NULL;
+    size_t size = 0;
+
+    FILE *out = open_memstream(&text, &size);
+    if (out == NULL) {
+        return NULL;
+    }
+
+    const uint32_t count = compiled_rule_set_open(rules, &compiled) ? compiled.rules : 0;
+    for (uint32_t i = 0; i < count; i++) {
+        const struct listed_senders list = senders_of_rule(&compiled, i);
+        if (lists_user(&list, /* wanted = */ NULL)) {
+            write_numbers(out, &list);
+        }
+    }
+
+    if (fclose(out) != 0) {
+        free(text);
+        return NULL;
+    }
+    return text;
+}
+
+static bool find_heir_in_list(const struct listed_senders *list,
+                              char out[SLOTSHARE_SENDER_MAX + 1]) {
+    for (uint32_t i = 0; i < list->count; i++) {
+        if (!local_user_is_of_this_host(copy_sender(list, i, out))) {
+            continue;
+        }
+
+        (void)local_user_number(out, out);
+        local_user_add_name(out);
+        const struct sender_forms forms = sender_forms(out);
+        if (sender_names_user(forms.counted) && !lists_user(list, forms.counted)) {
+            return true;
+        }
+    }
+    *out = '\0';
+    return false;
+}
+
+void ruleset_find_heir(const struct ruleset *rules, const char *limit,
+                       char out[SLOTSHARE_SENDER_MAX + 1]) {
+    struct compiled compiled;
+    const uint32_t count = compiled_rule_set_open(rules, &compiled) ? compiled.rules : 0;
+
+    *out = '\0';
+    for (uint32_t i = 0; i < count; i++) {
+        const struct listed_senders list = senders_of_rule(&compiled, i);
+        if (strcmp(list.limit, limit) == 0 && find_heir_in_list(&list, out)) {
+            return;
+        }
+    }
+}
+
+/* ---- adding to a configuration ---- */
+
+static bool keeps_numbers(const struct conf *conf, const struct conf_limit *limit) {
+    const bool is_pause = conf_limit_is_pause(limit);
+    if (!is_pause && !conf->names_users) {
+        return false;
+    }
+
     for (uint32_t i = limit->selector; i < limit->selector + limit->selectors; i++) {
         const char *name = conf->selector[i].name;
         if (conf->selector[i].part == CONF_PART_SENDER && sender_names_user(name) &&
-            sender_find_user(name + strlen(USER_PREFIX)) < 0) {
+            (is_pause || sender_find_user(name + strlen(USER_PREFIX)) < 0)) {
             return true;
         }
     }
     return false;
 }
 
-static bool any_limit_names_deleted_user(const struct conf *conf) {
-    for (size_t i = 0; conf->names_users && i < conf->limits; i++) {
-        if (names_deleted_user(conf, &conf->limit[i])) {
-            return true;
-        }
-    }
-    return false;
-}
-
-/* Find a limit of the section [limit "name"]. @return NULL: there is none */
-static const struct conf_limit *find_named_limit(const struct conf *conf, const char *name) {
+static bool any_limit_keeps_numbers(const struct conf *conf) {
     for (size_t i = 0; i < conf->limits; i++) {
-        if (conf->limit[i].scope == SLOTSHARE_SCOPE_LIMIT &&
-            strcmp(conf->limit[i].binding, name) == 0) {
-            return &conf->limit[i];
+        if (keeps_numbers(conf, &conf->limit[i])) {
+            return true;
         }
     }
-    return NULL;
+    return false;
 }
 
-/* Add the numbers that the same [limit] of `old` lists, and that no user has now. The longer list
- * does not fit in its place, so it goes to the end of conf->selector.
+/* Read the next line of a limit, and advance *text. @return false: there is none */
+static bool read_number(const char **text, const char *limit, struct conf_selector *out) {
+    char number[SLOTSHARE_SENDER_MAX + 1];
+
+    while (**text != '\0') {
+        const char *line = *text;
+        const char *end = strchrnul(line, '\n');
+        const size_t length = strcspn(line, " \n");
+        *text = *end == '\n' ? end + 1 : end;
+
+        if (length > SLOTSHARE_SENDER_MAX || (size_t)(end - line) != length + 1 + strlen(limit) ||
+            strncmp(line + length + 1, limit, strlen(limit)) != 0) {
+            continue;
+        }
+        *out = (struct conf_selector){.part = CONF_PART_SENDER, .is_alias = true};
+        memcpy(out->name, line, length);
+        if (local_user_number(out->name, number)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* The longer list does not fit in its place, so it goes to the end of conf->selector.
  * @return false: out of memory */
-static bool keep_user_numbers(struct conf *conf, struct conf_limit *limit, const struct conf *old) {
-    const struct conf_limit *old_limit = find_named_limit(old, limit->binding);
-    if (old_limit == NULL) {
-        return true;
+static bool keep_user_numbers(struct conf *conf, struct conf_limit *limit, const char *numbers) {
+    struct conf_selector number;
+    size_t room = limit->selectors;
+    for (const char *next = numbers; read_number(&next, limit->binding, &number);) {
+        room++;
     }
 
-    const size_t listed_count = limit->selectors;
-    struct conf_selector *selectors = reallocarray(
-        conf->selector, conf->selectors + listed_count + old_limit->selectors, sizeof *selectors);
+    struct conf_selector *selectors =
+        reallocarray(conf->selector, conf->selectors + room, sizeof *selectors);
     if (selectors == NULL) {
         return false;
     }
     struct conf_selector *list = selectors + conf->selectors;
+    const size_t listed_count = limit->selectors;
     memcpy(list, selectors + limit->selector, listed_count * sizeof *list);
 
-    for (uint32_t i = 0; i < old_limit->selectors; i++) {
-        struct conf_selector old_selector = old->selector[old_limit->selector + i];
-        old_selector.is_alias = true;
-        if (old_selector.part != CONF_PART_SENDER) {
-            continue;
-        }
-
-        const bool is_listed = bsearch(&old_selector, list, listed_count, sizeof *list,
-                                       section_compare_selectors) != NULL;
-        if (!is_listed && sender_is_unused_number(old_selector.name)) {
-            list[limit->selectors++] = old_selector;
+    for (const char *next = numbers; read_number(&next, limit->binding, &number);) {
+        const bool is_listed =
+            bsearch(&number, list, listed_count, sizeof *list, section_compare_selectors) != NULL;
+        if (!is_listed && (conf_limit_is_pause(limit) || sender_is_unused_number(number.name))) {
+            list[limit->selectors++] = number;
         }
     }
-    qsort(list, limit->selectors, sizeof *list, section_compare_selectors);
+    limit->selectors = section_sort_unique_selectors(list, limit->selectors);
 
     conf->selector = selectors;
     limit->selector = (uint32_t)conf->selectors;
@@ -88,10 +213,10 @@ static bool keep_user_numbers(struct conf *conf, struct conf_limit *limit, const
     return true;
 }
 
-bool conf_keep_deleted_users(struct conf *conf, const struct conf *old) {
+bool conf_keep_deleted_users(struct conf *conf, const char *numbers) {
     for (size_t i = 0; i < conf->limits; i++) {
         struct conf_limit *limit = &conf->limit[i];
-        if (names_deleted_user(conf, limit) && !keep_user_numbers(conf, limit, old)) {
+        if (keeps_numbers(conf, limit) && !keep_user_numbers(conf, limit, numbers)) {
             return false;
         }
     }
@@ -105,28 +230,28 @@ static void *duplicate(const void *bytes, size_t size) {
 
 int ruleset_compile_with_deleted_users(const struct conf *conf, const struct ruleset *in_force,
                                        void **out, size_t *size) {
-    struct conf *old = NULL;
-    if (!any_limit_names_deleted_user(conf) || ruleset_decompile(in_force, &old) != 0) {
+    if (!any_limit_keeps_numbers(conf)) {
         return ruleset_compile(conf, out, size);
     }
 
     /* `conf` must not change, so add the numbers to a shallow copy. */
     struct conf *copy = duplicate(conf, sizeof *conf);
     if (copy == NULL) {
-        conf_free(old);
         return -1;
     }
     copy->limit = duplicate(conf->limit, conf->limits * sizeof *conf->limit);
     copy->selector = duplicate(conf->selector, conf->selectors * sizeof *conf->selector);
+    char *numbers = ruleset_user_numbers(in_force);
 
     int result = -1;
-    if (copy->limit != NULL && copy->selector != NULL && conf_keep_deleted_users(copy, old)) {
+    if (copy->limit != NULL && copy->selector != NULL && numbers != NULL &&
+        conf_keep_deleted_users(copy, numbers)) {
         result = ruleset_compile(copy, out, size);
     }
 
+    free(numbers);
     free(copy->limit);
     free(copy->selector);
     free(copy);
-    conf_free(old);
     return result;
 }

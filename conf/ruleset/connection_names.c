@@ -19,17 +19,21 @@ static uint64_t hash_of_part(unsigned index, const struct name *name) {
     return compiled_name_hash(name->text, name->length);
 }
 
+static void set_other_form(struct name *name, const char *form) {
+    name->length = (uint32_t)(stpcpy(name->text, form) - name->text);
+    name->hash = hash_of_part(SENDER, name);
+}
+
 /* @return the length of the name that the sender counts by */
 static int set_sender(struct connection_names *names, const char *sender) {
     char *counted = names->part[SENDER].text;
-    struct name *also = &names->also_listed;
     if (!sender_is_local_user(sender)) {
         return (int)(stpcpy(counted, sender) - counted);
     }
 
     const struct sender_forms forms = sender_forms(sender);
-    also->length = (uint32_t)(stpcpy(also->text, forms.also) - also->text);
-    also->hash = hash_of_part(SENDER, also);
+    set_other_form(&names->also_listed, forms.also);
+    set_other_form(&names->listed_here, forms.here);
     return (int)(stpcpy(counted, forms.counted) - counted);
 }
 
@@ -46,6 +50,7 @@ bool connection_names_normalize(struct connection_names *names,
     /* Cut the sender off the identity. */
     char *comma = length[BINDING] > 0 ? strchr(identity, ',') : NULL;
     names->also_listed.length = 0;
+    names->listed_here.length = 0;
     if (comma != NULL) {
         *comma = '\0';
         length[BINDING] = (int)(comma - identity);

@@ -33,6 +33,7 @@ struct name {
 struct connection_names {
     struct name part[PART_COUNT + 1];
     struct name also_listed; /* the other form of a local user (local_user.h); length 0: none */
+    struct name listed_here; /* the form in which only a pause lists it; length 0: none */
     unsigned known;          /* enum conf_part bits: the names that the connection has */
     const char *address;     /* in the identity, behind the NUL of the binding; "": none */
 };

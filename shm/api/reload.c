@@ -111,6 +111,15 @@ void reload_drop_expired_overrides(struct conf_changes *changes) {
     changes->overrides = kept;
 }
 
+/* This needs the limits of the pauses, so it cannot be an edit. @return false: out of memory */
+static bool add_user_numbers(const struct change *change) {
+    if (change->user_numbers == NULL) {
+        return true;
+    }
+    change->conf->names_users = true; /* a rule set does not say so */
+    return conf_keep_deleted_users(change->conf, change->user_numbers);
+}
+
 /* Decompile the rule set in force into change->conf, and apply the change to that copy. The
  * caller frees change->conf, also after an error. */
 static int edit_active_config(struct change *change) {
@@ -134,7 +143,7 @@ static int edit_active_config(struct change *change) {
         }
     }
 
-    if (conf_changes_apply(change->conf) != 0) {
+    if (conf_changes_apply(change->conf) != 0 || !add_user_numbers(change)) {
         error_set(change->error, "%s: no memory for the overrides that are in force",
                   change->conf->file);
         errno = ENOMEM;

@@ -54,6 +54,11 @@ int reload_restore_changes(slotshare *handle, const struct conf_changes *entries
  * @return as slotshare_reload() */
 int reload_restore_config(slotshare *handle, struct conf **conf, const struct error_text *error);
 
+/** On a single host, add the numbers of users that earlier rules had (deleted_users.h).
+ * @return as slotshare_reload() */
+int reload_restore_user_numbers(slotshare *handle, const char *numbers,
+                                const struct error_text *error);
+
 /** Remove the overrides that have ended from a private copy of the runtime changes. */
 void reload_drop_expired_overrides(struct conf_changes *changes);
 

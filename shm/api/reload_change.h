@@ -16,6 +16,7 @@ struct change {
     /* The arguments and results of the individual edits. */
     struct conf_override override;      /* the one to set or clear; scope 0: all */
     const struct conf_changes *entries; /* for edit_change_pauses() and edit_restore_changes() */
+    const char *user_numbers;           /* further ones to keep (deleted_users.h); NULL: none */
     bool drained;                       /* for edit_set_drained() */
     /* The configuration that is not in `conf`: first the file's, and after edit_replace_config()
      * the replaced one. reload_from_file() frees it. */

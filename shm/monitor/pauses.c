@@ -23,11 +23,8 @@ const json_t *pauses_find(const json_t *pauses, const struct pause_name *name) {
     return NULL;
 }
 
-static void add_pause(const struct slotshare_pause_entry *entry, void *pauses) {
+static void add_pause(const struct slotshare_pause_entry *entry, json_t *pauses) {
     const struct pause_name name = pause_name_of_counter(entry->counter);
-    if (pauses_find(pauses, &name) != NULL) {
-        return;
-    }
 
     /* clang-format off */
     (void)json_array_append_new(pauses, json_pack("{s:o, s:o, s:I, s:o, s:o}",
@@ -39,9 +36,21 @@ static void add_pause(const struct slotshare_pause_entry *entry, void *pauses) {
     /* clang-format on */
 }
 
+static void add_entry(const struct slotshare_pause_entry *entry, void *pauses) {
+    const struct pause_name name = pause_name_of_counter(entry->counter);
+
+    if (pauses_find(pauses, &name) == NULL) {
+        add_pause(entry, pauses);
+    }
+    if (*entry->heir != '\0') {
+        (void)json_object_set_new((json_t *)pauses_find(pauses, &name), "heir",
+                                  text_to_json_string(entry->heir));
+    }
+}
+
 json_t *pauses_read(slotshare *handle) {
     json_t *pauses = json_array();
-    (void)slotshare_private_stat_pauses(handle, add_pause, pauses);
+    (void)slotshare_private_stat_pauses(handle, add_entry, pauses);
     return pauses;
 }
 
@@ -86,6 +95,16 @@ void pause_write_circumstances(FILE *out, const json_t *pause) {
     fprintf(out, "by %s", *user != '\0' ? user : "an operator");
     if (*reason != '\0') {
         fprintf(out, ": %s", reason);
+    }
+
+    const char *heir = field_text(pause, "heir");
+    const char *slash = strchr(heir, '/');
+    if (slash != NULL) {
+        fprintf(out,
+                "; the user %s waits, too, because it has got a paused user's number. Find the old "
+                "mail with your mail server's 'list --long --sender %.*s', delete it by its IDs, "
+                "and resume",
+                slash + 1, (int)(slash - heir), heir);
     }
 }
 

@@ -11,7 +11,8 @@
 /**
  * Read the pauses of a segment.
  * @return a new array. Each element has "pause", such as "--from bob"; "counter", that of its first
- *         entry; "until", in seconds since 1970; "user" and "reason". NULL: out of memory
+ *         entry; "until", in seconds since 1970; "user" and "reason"; and "heir" if it holds
+ *         one (deleted_users.h). NULL: out of memory
  */
 json_t *pauses_read(slotshare *handle);
 

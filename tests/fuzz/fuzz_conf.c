@@ -6,6 +6,7 @@
 #include <string.h>
 
 #include "conf/conf.h"
+#include "conf/parse/deleted_users.h"
 #include "conf/ruleset/ruleset.h"
 #include "tests/fuzz/input.h"
 
@@ -86,6 +87,28 @@ static void taken(struct conf *conf, const uint8_t *data, size_t size) {
     free(base);
 }
 
+/* The input is also the stored numbers of users. Those that a limit keeps must compile. */
+static void keep_user_numbers(const uint8_t *data, size_t size) {
+    static const char file[] = "[limit \"a\"]\nsenders = uid:no-such-user\nmessage_rate = 1/s\n";
+    struct conf *conf = NULL;
+    struct conf_errors errors = {0};
+    struct ruleset rules = {NULL, 0};
+    void *base = NULL;
+    char *numbers = strndup(size > 0 ? (const char *)data : "", size);
+
+    must(conf_load_text("fuzz.ini", file, strlen(file), "mta1", &conf, &errors) == 0 &&
+             numbers != NULL && conf_keep_deleted_users(conf, numbers) &&
+             ruleset_compile(conf, &base, &rules.size) == 0,
+         "the numbers of users do not compile");
+    rules.base = base;
+    must(ruleset_check(&rules), "the numbers of users have damaged the rules");
+
+    free(base);
+    free(numbers);
+    conf_errors_free(&errors);
+    conf_free(conf);
+}
+
 static void check_statement(const struct conf_statement *statement, void *data) {
     uint32_t *last_line = data;
     must(statement->line > *last_line, "a line is visited twice");
@@ -97,6 +120,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     struct conf_errors errors = {0};
     uint32_t last_line = 0;
 
+    keep_user_numbers(data, size);
     (void)conf_visit_statements((const char *)data, size, check_statement, &last_line);
     if (conf_load_text("fuzz.ini", (const char *)data, size, "mta1", &conf, &errors) != 0) {
         refused(conf, &errors);

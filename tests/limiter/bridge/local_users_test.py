@@ -115,13 +115,43 @@ class LocalUsers(unittest.TestCase):
         self.assertFalse(self.leaves(first, 1000, wait=0))
         self.type(first, f"resume --from {name} --wait 120")
 
-    def test_a_pause_holds_a_deleted_user_and_not_the_next_one(self):
-        first = self.begin(Cluster.LIMITS)[0]
+    def reboot(self):
+        for node in self.nodes:
+            node.kill(signal.SIGTERM)
+            node.reboot()
+        self.start()
+
+    def test_a_pause_holds_the_number_of_a_deleted_user_where_it_was_that_users(self):
+        first, second, third = self.begin(Cluster.LIMITS)
         self.type(first, "pause --from web1 --wait 120")
+        for node in first, second:
+            wait_for("the stored number", lambda node=node: Path(node.state, f"{node.segment}.users").exists())
         set_users(first, {})
-        self.assertFalse(self.leaves(first, 1000, wait=0))
+        self.expect_held(True, True, False, False)
+        self.assertNotIn("waits, too", call(first, "status").stdout)
+
         set_users(first, {"newcomer": 1000})
-        self.assertTrue(self.leaves(first, 1000, wait=0))
+        set_users(second, {"bakery": 1000, "florist": 1005})
+        for step in (lambda: None), (lambda: self.type(third, "pause --from another --wait 120")), self.reboot:
+            step()
+            self.sends(second, 1000)
+            self.expect_held(True, True, False, False)
+            self.assertTrue(self.leaves(first, "1000/host:192.0.2.1"))
+            for node, heir in (first, "newcomer"), (second, "florist"):
+                wait_for("the reason", lambda node=node, heir=heir: f"{heir} waits, too" in " ".join(call(node, "status").stdout.split()))
+
+        self.type(third, "resume --from web1 --wait 120")
+        self.expect_held(False, False, False, False)
+
+    def test_a_limit_keeps_a_user_whose_directory_is_silent_during_a_boot(self):
+        name = "d" * 49  # counts by its number
+        first = self.begin(f'[limit "own"]\nsenders = uid:{name}\nrecipient_rate = {QUOTA}/h\n', [{name: 5001}] * 3)[0]
+        self.sends(first, 5001, QUOTA)
+        for node in self.nodes:
+            set_users(node, {})
+        self.reboot()
+        self.sends(first, 5002)
+        self.assertFalse(self.leaves(first, 5001))
 
     def test_a_name_has_one_quota(self):
         first, second, _ = self.begin()
@@ -179,6 +209,37 @@ class LocalUsers(unittest.TestCase):
 
         self.sends(first, 1000, 5)
         self.assertFalse(self.leaves(first, 1000, 10))
+
+
+class SingleHost(unittest.TestCase):
+    type, leaves, sends = LocalUsers.type, LocalUsers.leaves, LocalUsers.sends
+
+    def start(self, node):
+        node.start()
+        wait_for("the bridge", lambda: call(node, "changes").returncode == 0)
+
+    def test_a_limit_and_a_pause_keep_their_numbers_over_a_boot(self):
+        name = "d" * 49  # counts by its number, as a directory's user
+        node = self.enterContext(Cluster(start=False, count=1)).nodes[0]
+        node.write_config(f'[node]\n{node.places()}[limit "own"]\nsenders = uid:{name}\nrecipient_rate = {QUOTA}/h\n')
+        set_users(node, {name: 5001, "web1": 1000})
+        if subprocess.run([*node.prefix, "true"], check=False).returncode != 0:
+            self.skipTest("no user namespaces")
+        self.start(node)
+        self.sends(node, 5001, QUOTA)
+        self.type(node, "pause --from web1 --wait 120")
+
+        set_users(node, {"newcomer": 1000, "bakery": 1001})
+        for reboots in False, True, True:
+            if reboots:
+                node.kill(signal.SIGTERM)
+                node.reboot()
+                self.start(node)
+            self.assertEqual([self.leaves(node, number, wait=0) for number in (5001, 1000, 1001)], [False, False, True])
+            self.assertIn("newcomer waits, too", " ".join(call(node, "status").stdout.split()))
+
+        self.type(node, "resume --from web1 --wait 120")
+        self.sends(node, 1000)
 
 
 if __name__ == "__main__":
