@@ -29,6 +29,7 @@ OF_DESTINATION = {
     "limit": ("connections", "message_rate", "recipient_rate", "connection_rate", "sender's quota"),
     "covers": ("the domain", "all hosts", "each host", "the first host", "the second host"),
     "mail": ("a few", "a campaign", "lists"),
+    "rejects": ("a few mailboxes", "most mailboxes", "by policy", "the text"),
 }
 IMPOSSIBLE = {
     (("second", "is absent"), ("covers", "the second host")),

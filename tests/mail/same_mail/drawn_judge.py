@@ -9,6 +9,7 @@ import dataclasses
 import fnmatch
 import math
 import time
+from collections.abc import Iterator
 
 from kit.trials import fates
 from kit.trials.limits import Limit, over_rate
@@ -19,6 +20,7 @@ IN_TRANSFER_S = 3  # a message that was admitted before a pause can reach the re
 HELD_S = 25  # mail without a limit that has taken so long, and until the end of a pause, has waited for it
 BUSY = 2  # a busy host answers 421 to further connections
 CONNECT_TIMEOUT_S = {"postfix": 30, "exim": 135}  # Exim waits for as long as the kernel repeats its SYN
+BOUNCING = ("unknown", "blocked", "spam")  # the first words of the recipients that receivers reject
 STALLING = ("hangs", "is unreachable")
 FAILING = ("answers 421", "answers 421 when busy", "is dead", "is unreachable")  # "Errors of a working host" in Exim's reference
 
@@ -33,6 +35,7 @@ class Target:
     receiver: object = None  # until the trial ends; None if nothing answers
     attempts: list = dataclasses.field(default_factory=list)  # the time of each SYN
     sessions: list = dataclasses.field(default_factory=list)
+    answered: set = dataclasses.field(default_factory=set)  # the recipients that it has accepted or rejected
 
 
 @dataclasses.dataclass
@@ -220,7 +223,7 @@ def lost_mail(record):
 def changed_mail(without, limited):
     """without, limited: the fates. Mail that has arrived only with slotshare must have arrived once, and no bounce may be new."""
     def expected(key, copies):
-        return copies[:1] if key[2] == "mail" or key[1].startswith("unknown") else []
+        return copies[:1] if key[2] == "mail" or key[1].startswith(BOUNCING) else []
 
     return fates.differences({key: without.get(key) or expected(key, copies) for key, copies in limited.items()}, limited)
 
@@ -274,6 +277,17 @@ def excess_connections(record):
                 yield f"{targets[0].name} had {excess[0]} connections in {excess[1]:.1f} s at a limit of {destination.limit.connects}"
 
 
+def excess_of_sender(record: Record) -> Iterator[str]:
+    """A sender's quota counts each recipient that is delivered or bounced. The messages whose names begin with "m" have one sender."""
+    for destination in (one for one in record.destinations if one.limit.per == "sender"):
+        answered = set().union(*(target.answered for target in destination.counters()[0]))
+        ended = {(message, recipient) for message, recipient, kind in record.arrived
+                 if message.startswith("m") and recipient in answered and kind in ("mail", "notice (failed)")
+                 and fnmatch.fnmatch(recipient, f"*@{destination.limit.domain or '*'}")}
+        if len(ended) > (allowed := destination.limit.recipients[0]):
+            yield f"{len(ended)} recipients for {destination.domain} were delivered or have bounced at a sender's quota of {allowed}"
+
+
 def findings(without, limited):
     """Yield a sentence for each way in which two outcomes of a drawn site differ by more than they may."""
     yield from changed_mail(without.fates, limited.fates)
@@ -283,6 +297,7 @@ def findings(without, limited):
     yield from broken_pause(before, after)
     yield from further_attempts(before, after)
     yield from excess_connections(after)
+    yield from excess_of_sender(after)
     if after.processes > allowed_processes(after, before.processes):
         yield f"{after.processes} processes have delivered mail at once instead of {before.processes}"
     if after.left_while_stopped > before.left_while_stopped:

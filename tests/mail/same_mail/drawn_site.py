@@ -30,25 +30,33 @@ LIMITS = {"connections": {"connections": 3}, "message_rate": {"messages": (10, 6
           "connection_rate": {"connects": (10, 60)}, "sender's quota": {"recipients": (60, 3600), "per": "sender"}}
 RELAY, LOGIN, PASSWORD = "relay.example", "shop", "secret"
 GREYLISTED, MAILBOX_FULL = "450 4.2.0 Greylisted, try again in five minutes", "452 4.2.2 The mailbox is full"
+REJECTIONS = {"unknown": "550 5.1.1 no such user", "blocked": "550 5.7.1 Your address is blocked"}
+# The first word of the recipients that bounce, and their part of those that no host puts off.
+REJECTS = {"a few mailboxes": ("unknown", 0.1), "most mailboxes": ("unknown", 0.8), "by policy": ("blocked", 0.8), "the text": ("spam", 0.5)}
 # Postfix gives the error of the last address that it has tried: a busy host, or the dead one after it.
 SUSPENDED = re.compile(r"to=<(\S+)>, .* temporarily suspended: (?:host \S+ refused to talk to me: 421|connect to \S+ Connection refused)")
 
 
-def recipient_rule(behaviour):
-    """The first word of a recipient says what a receiver knows of it."""
+def recipient_rule(behaviour, answered):
+    """The first word of a recipient says what a receiver knows of it. answered: gets those that it has not put off."""
     def refuse(recipient):
         is_odd = recipient.startswith("odd")
         if behaviour == "greylists all" or (behaviour == "greylists some" and is_odd):
             return GREYLISTED
         if behaviour == "has full mailboxes" and is_odd:
             return MAILBOX_FULL
-        return "550 5.1.1 no such user" if recipient.startswith("unknown") else None
+        answered.add(recipient)
+        return next((reply for word, reply in REJECTIONS.items() if recipient.startswith(word)), None)
     return refuse
+
+
+def refuse_text(recipients: list[str]) -> str | None:
+    return "554 5.7.1 This looks like spam" if recipients[0].startswith("spam") else None
 
 
 def add_target(t, rng, name, behaviour, is_relay):
     """Give a host one more address, which behaves like this."""
-    address, receiver = t.address(name), None
+    address, receiver, answered = t.address(name), None, set()
     if behaviour == "is unreachable":
         t.drop_syns(address)
     elif behaviour != "is dead":
@@ -56,9 +64,9 @@ def add_target(t, rng, name, behaviour, is_relay):
                    "refuses the login": {"refuse_login": rng.choice(["535 5.7.8 Wrong password", "454 4.7.0 Log in later"])},
                    "is slow": {"greeting_s": 4, "message_s": 2}, "hangs": {"hangs": True, "pipelining": False}}.get(behaviour, {})
         passwords = {LOGIN: PASSWORD} if is_relay or behaviour == "refuses the login" else None
-        receiver = t.receiver(name, address=address, refuse=recipient_rule(behaviour), passwords=passwords,
+        receiver = t.receiver(name, address=address, refuse=recipient_rule(behaviour, answered), refuse_text=refuse_text, passwords=passwords,
                               **{"message_s": 0.7, **options})
-    return Target(name, address, behaviour, receiver)
+    return Target(name, address, behaviour, receiver, answered=answered)
 
 
 def add_limit(t, row, domain, names):
@@ -99,11 +107,15 @@ def start(t, row, destinations):
 
 def burst(rng, row, domain):
     count, width = BURSTS[row["mail"]]
-    odd = rng.choice([0.25, 0.75, 1])  # the part that some hosts put off
+    odd = rng.choice([0.25, 0.75, 1]) if row["rejects"] == "a few mailboxes" else 0.25  # the part that some hosts put off
+    rejected, part = REJECTS[row["rejects"]]
 
-    def recipient(n):
-        return f"{'odd' if rng.random() < odd else 'unknown' if rng.random() < 0.1 else 'known'}{n}@{domain}"
-    return [(SENDER, [recipient(f"{n}x{i}") for i in range(width)]) for n in range(count)]
+    def words():
+        if rejected != "spam":
+            return ["odd" if rng.random() < odd else rejected if rng.random() < part else "known" for _ in range(width)]
+        # The reply to a text is for all its recipients.
+        return ["spam"] * width if rng.random() < part else ["odd" if rng.random() < odd else "known" for _ in range(width)]
+    return [(SENDER, [f"{word}{n}x{i}@{domain}" for i, word in enumerate(words())]) for n in range(count)]
 
 
 def send(t, intake, messages, record):

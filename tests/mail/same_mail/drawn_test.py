@@ -114,6 +114,13 @@ class Judge(unittest.TestCase):
     def test_a_rate_of_connections(self):
         self.assertIn("had 2 connections", self.found(sessions=[session(1, 2), session(9, 10)], limit=Limit(connects=(1, 60))))
 
+    def test_a_senders_quota_counts_bounces(self):
+        for allowed, answered, count in (1, {"unknown@d0.example"}, 1), (2, {"unknown@d0.example"}, 0), (1, set(), 0):
+            record = outcome(limit=Limit(recipients=(allowed, 3600), per="sender")).record
+            record.arrived["m1", "unknown@d0.example", "notice (failed)"] = 2
+            record.destinations[0].targets[0].answered = {MAIL[1], *answered}
+            self.assertEqual(len(list(drawn_judge.excess_of_sender(record))), count)
+
     def test_processes(self):
         self.assertEqual(self.found(processes=11, server="exim-light"), "")
         self.assertIn("30 processes", self.found(processes=30, server="exim-light"))
