@@ -95,7 +95,7 @@ class Node(Host):
                                avoid_tls="" if plan.tls else "*")
         options = OPTIONS.format(runners=plan.runners)
         if limits is not None:
-            macros += BINDING + plan.macros
+            macros += BINDING + "Slotshare_warnings = yes\n" + plan.macros
         if plan.split:
             self.configure_split(conf, macros, options, limits is not None, native)
         else:
@@ -119,27 +119,30 @@ class Node(Host):
         write(after, native)
         if limited:
             write(os.path.join(conf, "conf.d/main/05_slotshare"), self.snippet("slotshare.main"))
+            write(os.path.join(conf, "conf.d/router/010_slotshare"), self.snippet("slotshare.router"))
             write(after, self.transport_snippet())
             write(os.path.join(conf, "conf.d/retry/20_slotshare"), self.snippet("slotshare.retry"))
 
     def configure_one_file(self, conf, macros, options, limited, native):
-        """Configure it as in README.md: copy the parts, and add three .include lines to the template."""
+        """Configure it as in README.md: copy the parts, and add four .include lines to the template."""
         template = os.path.join(conf, "exim4.conf.template")
         with open(template, encoding="utf-8") as file:
             text = file.read()
         write(os.path.join(conf, "exim4.conf.localmacros"), macros + options)
-        transport, retry = native, RETRY
+        routers, transport, retry = ROUTERS, native, RETRY
         if limited:
             for part, lines in (("main", self.snippet("slotshare.main")),
+                                ("router", self.snippet("slotshare.router")),
                                 ("transport", self.transport_snippet()),
                                 ("retry", self.snippet("slotshare.retry"))):
                 write(os.path.join(conf, f"slotshare.{part}"), lines)
+            routers = ".include /etc/exim4/slotshare.router\n" + ROUTERS
             transport = ".include /etc/exim4/slotshare.transport\n"
             retry = ".include /etc/exim4/slotshare.retry\n" + RETRY
             before, mark, after = text.partition("\nbegin acl\n")
             assert mark
             text = before + "\n.include /etc/exim4/slotshare.main\n" + mark + after
-        for mark, lines in (("\nbegin routers\n", ROUTERS), ("\nremote_smtp:\n", transport),
+        for mark, lines in (("\nbegin routers\n", routers), ("\nremote_smtp:\n", transport),
                             ("\nbegin retry\n", retry)):
             before, found, after = text.partition(mark)
             assert found

@@ -50,6 +50,7 @@ static void begin_delivery_of_part(struct part *part, pid_t parent) {
     part->parent = parent;
     part->recipients = 0;
     part->is_postponed = false;
+    part->is_automatic = false;
     part->probe.host = NO_HOST_HASH;
     part->stopped_host = NO_HOST_HASH;
 }
@@ -69,6 +70,7 @@ void part_postpone_for_lack_of_slot(const struct request *request) {
     const char *host = empty_if_null(request->to.host);
 
     part->is_postponed = true;
+    part->hold = HOLD_FULL_HOST;
     part->stopped_host = exim_hash(host, 0);
     part->held_until = service_clock() + MIN(hold_ms, HOLD_MAX_MS);
     (void)snprintf(part->host, sizeof part->host, "%s", host);

@@ -15,6 +15,8 @@
 
 #include "tools/adapters/exim/service/attempt.h"
 #include "tools/adapters/exim/service/delivery.h"
+#include "tools/adapters/exim/service/fates.h"
+#include "tools/adapters/exim/service/no_greeting.h"
 #include "tools/adapters/exim/service/refund.h"
 #include "tools/adapters/exim/service/starts.h"
 
@@ -114,6 +116,7 @@ void exim_answer_failure_event(struct service *service, struct client *client,
 
     note_failed_recipients(service, client, facts, process, was_refused);
     note_failure_in_part(service, client, facts);
+    fates_note_event(service, client, facts, was_refused);
 
     /* Pass the receiver's reply to the limits, and answer. */
     if (is_partial) {
@@ -123,5 +126,8 @@ void exim_answer_failure_event(struct service *service, struct client *client,
     }
     if (facts_have_event(facts, "msg:host:defer") && !was_refused) {
         note_host_error(service, facts, process);
+    }
+    if (process != NULL) {
+        no_greeting_note_failure(service, client, facts, &process->transport);
     }
 }

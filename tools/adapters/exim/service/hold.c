@@ -6,7 +6,15 @@
  * A *part* is all addresses of a message in one domain. Without routing, its hosts are known in two
  * ways: for a while after it has had no slot at one (part->held_until), or from the operator's
  * list. client->request is the question for the limits, and is directed to those hosts.
+ *
+ * All addresses of a paused sender are held, also local ones. Routing could bounce them, and a
+ * local transport could bounce them, answer them, or pass them to a filter that resubmits them
+ * under another name.
  */
+#include "conf/base/sender.h"
+#include "include/private/pauses.h"
+#include "shm/monitor/pauses.h"
+#include "tools/adapters/exim/service/dead_domain.h"
 #include "tools/adapters/exim/service/delivery.h"
 #include "tools/adapters/exim/service/queue_runs.h"
 #include "tools/adapters/exim/service/starts.h"
@@ -32,6 +40,11 @@ static void direct_to_listed_hosts(struct request *request, const struct facts *
  * @return whether all of them are full; false if none is known, or the process has a connection */
 static bool direct_to_known_hosts_and_check(struct service *service, struct client *client,
                                             const struct facts *facts, struct part *part) {
+    if (part->held_until > service_clock() && part->hold == HOLD_DEAD_DOMAIN) {
+        client->request.to.host = client->request.to.domain;
+        client->request.alias = NULL;
+        return dead_domain_has_no_room(service, &client->request);
+    }
     if (part->held_until > service_clock() && !facts->is_connected) {
         direct_to_last_host(service, &client->request, part);
         return check_slot_availability(service, &client->request) == SLOTSHARE_FULL;
@@ -50,7 +63,65 @@ static void note_held_address(struct service *service, struct client *client,
     request->recipients = part->recipients;
     backlog_note_message_waiting(service, request);
     queue_runs_note_deferral();
-    starts_note_deferral(service, client);
+    if (part->hold != HOLD_DEAD_DOMAIN) { /* a bounce fills no slot */
+        starts_note_deferral(service, client);
+    }
+}
+
+/* The first question is cheap, but also finds a pause of all mail. */
+static bool is_sender_paused(struct service *service, const struct request *request) {
+    const struct slotshare_connection sender = {.binding = request->to.binding};
+    return service_ensure_segment_open(service) == SLOTSHARE_OK &&
+           slotshare_private_pause_ms(service->segment.handle, &sender) != 0 &&
+           pauses_hold_sender(service->segment.handle, identity_split(sender.binding).sender);
+}
+
+static void append_name_of_pause(struct service *service, struct client *client) {
+    const struct slotshare_connection sender = {.binding = client->request.to.binding};
+    struct slotshare_explanation why;
+    if (slotshare_explain(service->segment.handle, &sender, &why) == SLOTSHARE_OK &&
+        !why.would_admit) {
+        client_append(client, " mail waits for %s: %s", why.counter[why.decisive].section,
+                      why.reason);
+    }
+}
+
+/* Mail that was held may be local, and then no slot ends its wait. */
+static void note_end_of_pause(struct service *service, const struct request *request,
+                              struct part *part) {
+    if (part->hold == HOLD_PAUSED_SENDER) {
+        part->hold = HOLD_FULL_HOST;
+        part->held_until = 0;
+        backlog_note_slot_granted(service, request);
+    }
+}
+
+/* Answer "no paused" if the sender is. Exim logs what follows, so that comes only at the growing
+ * intervals at which other waiting mail is routed. @return whether the client has its answer */
+static bool hold_if_paused(struct service *service, struct client *client, struct part *part) {
+    struct request *request = &client->request;
+    if (!is_sender_paused(service, request)) {
+        note_end_of_pause(service, request, part);
+        return false;
+    }
+
+    client_append(client, "no paused");
+    if (part->hold != HOLD_PAUSED_SENDER || part->held_until <= service_clock()) {
+        part_postpone_for_lack_of_slot(request);
+        part->hold = HOLD_PAUSED_SENDER;
+        append_name_of_pause(service, client);
+    }
+    client_append(client, "\n");
+
+    request->alias = NULL;
+    note_held_address(service, client, part);
+    return true;
+}
+
+void exim_answer_first_router(struct service *service, struct client *client) {
+    if (!hold_if_paused(service, client, part_in_delivery(&client->request, client->pid))) {
+        client_append(client, "ok\n");
+    }
 }
 
 /* Answer Exim's option hold_domains, which it expands once for each address. */
@@ -61,6 +132,9 @@ void exim_answer_before_routing(struct service *service, struct client *client,
 
     part->recipients++;
     part->can_start = facts->can_start != 0;
+    if (hold_if_paused(service, client, part)) {
+        return;
+    }
     if (request->wait_ms <= 0) {
         request->wait_ms = TOKEN_WAIT_MS;
     }
