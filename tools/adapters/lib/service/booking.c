@@ -100,16 +100,17 @@ void booking_reserve(struct booking *booking, const struct limits_view *limits,
             booking->part[booking->count++] =
                 (struct booked){.bucket = (uint16_t)bucket_of(bound),
                                 .counts_recipients = bound->unit == SLOTSHARE_UNIT_RECIPIENTS,
-                                .counts_accepted = bound_counts_accepted(bound)};
+                                .counts_accepted = bound_counts_accepted(bound),
+                                .is_by_sender = bound_is_by_sender(bound)};
         }
     }
     adjust_sums(booking, ADD_TO_SUMS);
 }
 
-void booking_keep_quotas(struct booking *booking) {
+static void keep_parts(struct booking *booking, bool (*keeps)(const struct booked *part)) {
     struct booking kept = {.key = booking->key, .recipients = booking->recipients};
     for (unsigned i = 0; i < booking->count; i++) {
-        if (booking->part[i].counts_accepted) {
+        if (keeps(&booking->part[i])) {
             kept.part[kept.count++] = booking->part[i];
         }
     }
@@ -119,6 +120,22 @@ void booking_keep_quotas(struct booking *booking) {
         *booking = kept;
         adjust_sums(booking, ADD_TO_SUMS);
     }
+}
+
+static bool is_quota(const struct booked *part) {
+    return part->counts_accepted;
+}
+
+static bool is_no_sender_quota(const struct booked *part) {
+    return !part->counts_accepted || !part->is_by_sender;
+}
+
+void booking_keep_quotas(struct booking *booking) {
+    keep_parts(booking, is_quota);
+}
+
+void booking_omit_sender_quotas(struct booking *booking) {
+    keep_parts(booking, is_no_sender_quota);
 }
 
 void booking_cancel(struct booking *booking) {

@@ -31,6 +31,7 @@ struct booking {
         uint16_t bucket;        /**< where the reservations of its limit are added up */
         bool counts_recipients; /**< the limit counts recipients, and not messages */
         bool counts_accepted;   /**< the limit counts only mail that a receiver has accepted */
+        bool is_by_sender;
     } part[SLOTSHARE_LIMITS_MAX];
 };
 
@@ -55,6 +56,9 @@ void booking_reserve(struct booking *booking, const struct limits_view *limits,
 /** The attempt is counted: keep only the reservations in limits that count accepted mail. Without
  * such a limit, nothing stays reserved. */
 void booking_keep_quotas(struct booking *booking);
+
+/** The sender's quotas have counted the message: keep only the other reservations. */
+void booking_omit_sender_quotas(struct booking *booking);
 
 /** End the reservation, if there is one. */
 void booking_cancel(struct booking *booking);

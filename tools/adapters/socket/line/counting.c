@@ -29,6 +29,7 @@
 
 #include "include/private/check.h"
 #include "tools/adapters/lib/sender_word.h"
+#include "tools/adapters/socket/line/wait.h"
 
 enum {
     BOTH_STAGES = 0, /* otherwise, a stage is SLOTSHARE_COUNT_ATTEMPT or SLOTSHARE_COUNT_ACCEPTED */
@@ -173,6 +174,27 @@ int count_stage(slotshare *handle, struct slotshare_connection to, unsigned reci
     return result;
 }
 
+/* The sender's quotas have counted these recipients (haraka.c). But if an operator has stopped the
+ * sender since, the content must still not leave. */
+static int count_accepted_after_offer(slotshare *handle, struct slotshare_connection to,
+                                      unsigned recipients) {
+    struct slotshare_explanation why;
+    struct limits_view limits;
+    const int result = limits_read(handle, &to, /* recipients = */ 1, &why, &limits);
+    if (result != SLOTSHARE_OK) {
+        return result;
+    }
+
+    for (const struct bound *bound = limits.bound; bound < limits.bound + limits.count; bound++) {
+        if (bound_is_by_sender(bound) && bound_counts_messages(bound) && bound->is_closed) {
+            return SLOTSHARE_FULL;
+        }
+    }
+
+    const unsigned what = SLOTSHARE_COUNT_MESSAGE | SLOTSHARE_COUNT_ACCEPTED | COUNT_NOT_SENDER;
+    return slotshare_private_count(handle, &to, recipients, what);
+}
+
 /* Ask whether the first stage would admit the message, without counting it. */
 static int check_attempt(slotshare *handle, struct slotshare_connection to, unsigned recipients) {
     int result;
@@ -228,5 +250,9 @@ int count_message_of_lease(struct service *service, const struct client *client,
             sender_word_join(line_lease_of(lease)->binding, request->sender, last_identity);
     }
 
+    if (stage == SLOTSHARE_COUNT_ACCEPTED && line_lease_of(lease)->offer.is_counted) {
+        *retry_ms = RETRY_UNKNOWN;
+        return count_accepted_after_offer(handle, to, recipients);
+    }
     return count_stage(handle, to, recipients, stage, retry_ms);
 }

@@ -116,6 +116,11 @@ void close_receipt(struct lease *lease) {
     receipt_close(&line_lease_of(lease)->receipt);
 }
 
+static void close_all_receipts(struct lease *lease) {
+    close_receipt(lease);
+    receipt_close(&line_lease_of(lease)->offer.receipt);
+}
+
 /* The count may have to poll, and the lease can end meanwhile. So the request gets the lease's id,
  * by which each try finds it again. */
 static void begin_count_apart(struct service *service, struct client *client, struct lease *lease) {
@@ -128,7 +133,7 @@ static void begin_count_apart(struct service *service, struct client *client, st
 /* Make a lease for an acquired slot, and answer the client. Release the slot if that fails. */
 static void grant_lease(struct service *service, struct client *client, slotshare_slot slot) {
     static const struct lease_kind kind = {.size = sizeof(struct line_lease),
-                                           .free_own_fields = close_receipt};
+                                           .free_own_fields = close_all_receipts};
     const struct site_slots slots = {.count = 1, .slot = {slot}};
 
     struct refusal *awaited = find_awaited_host(service, &client->request);

@@ -15,6 +15,11 @@ struct line_lease {
     char last_identity[SLOTSHARE_BINDING_MAX + 1]; /**< of its last message; "": `identity` */
     struct receipt receipt;                        /**< for stage=accepted, until its outcome */
     struct idle_watch idle;
+    /** What "haraka offer" has counted in the sender's quotas. */
+    struct {
+        bool is_counted;
+        struct receipt receipt;
+    } offer;
     struct {
         uint64_t part;        /**< key of its mail (struct part) */
         bool is_unclaimed;    /**< it is reserved for a transport that has yet to come */
