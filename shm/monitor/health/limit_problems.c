@@ -184,7 +184,7 @@ void problem_add_low_quota_note(const struct slotshare_counter_stat *stat,
                                         .node = "",
                                         .about = stat->name,
                                         .cost = cost,
-                                        .advice = "details",
+                                        .advice = "why",
                                         .command = command};
 
     (void)snprintf(cost, sizeof cost, "%d of %d used within %s", stat->cluster_in_use, stat->limit,
