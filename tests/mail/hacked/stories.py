@@ -54,6 +54,11 @@ def spam(hacked: Customer, recipients: int, only_dead_domains: bool = False) -> 
     return mail
 
 
+def news_in(notice: bytes) -> str:
+    """Leave out its last part, which repeats what earlier notices have told."""
+    return email.message_from_bytes(notice, policy=email.policy.default).get_content().partition("Unchanged:")[0]
+
+
 class Story:
     """Each honest customer but the person has more bounces than the alarm's threshold."""
 
@@ -180,10 +185,9 @@ class Paused(Story):
         return sorted(times)[UNKNOWN_MIN - 1]
 
     def notices_of_pause(self, hacked: Customer) -> list[float]:
-        """A notice names a pause by the command that ends it."""
+        """Return when each has arrived. A notice names a pause by the command that ends it."""
         return [message.latest for message in self.scene.mail_to_postmaster()
-                if re.search(rf"slotshare resume --from \S*{hacked.name}\b",
-                             email.message_from_bytes(message.text, policy=email.policy.default).get_content())]
+                if re.search(rf"slotshare resume --from \S*{hacked.name}\b", news_in(message.text))]
 
     def until_paused_and_told(self) -> None:
         paused_at: dict[Customer, float] = {}
@@ -216,7 +220,7 @@ class Paused(Story):
         self.check_held(held)
         for hacked in self.hacked:
             count = len(self.notices_of_pause(hacked))
-            scene.require(count == 1, f"{count} mails name the pause of {hacked.name}")
+            scene.require(count == 1, f"{count} mails announce the pause of {hacked.name}")
 
         operator = scene.servers[-1]
         for pause in scene.ask(operator, "override list")["pauses"]:
