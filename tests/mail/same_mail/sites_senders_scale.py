@@ -169,6 +169,7 @@ def probe_of_senders(t):
     script = ("import sys; sys.path.insert(0, '/usr/share/slotshare'); import socket, postfix_probe as probe; {}; "
               "print(probe.failed_assumptions('libslotshare-postfix.so', True))")
     faults = {"probe.LOGIN = 'Other'": "see the sender",  # which the shim does not report in this spelling
+              "probe.RENEWAL_S = 2**40": "beyond its lifetime",  # which the shim does not take
               "send = socket.socket.send; socket.socket.send = lambda to, data: data == b's' or send(to, data)": "defer one sender's mail"}
     for server in t.servers * t.with_slotshare:
         printed = server.run("slotshare", "postfix", "check", check=False)

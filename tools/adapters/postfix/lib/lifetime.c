@@ -7,6 +7,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <time.h>
 #include <unistd.h>
 
 #include "tools/adapters/postfix/lib/records.h"
@@ -34,17 +35,18 @@ static struct stored_time parse_time(const struct reader *in, const char *text) 
     return (struct stored_time){.value = strtoll(digits, NULL, 10), .offset = offset};
 }
 
-static void postpone(int queue_file, struct stored_time time, int64_t seconds) {
+static void postpone(int queue_file, struct stored_time stored, int64_t seconds) {
     char digits[sizeof "-9223372036854775808"];
-    const int length = snprintf(digits, sizeof digits, "%" PRId64, time.value + seconds);
+    const int length = snprintf(digits, sizeof digits, "%" PRId64, stored.value + seconds);
 
-    if (time.value != 0 && length == TIME_DIGITS) {
-        (void)!pwrite(queue_file, digits, TIME_DIGITS, time.offset);
+    if (stored.value != 0 && length == TIME_DIGITS) {
+        (void)!pwrite(queue_file, digits, TIME_DIGITS, stored.offset);
     }
 }
 
-void lifetime_renew(int queue_file, int64_t began_at) {
+void lifetime_renew(int queue_file, int32_t age_s) {
     static const char prefix[] = CREATE_TIME "=";
+    const int64_t began_at = (int64_t)time(NULL) - age_s;
     struct reader in = {.fd = queue_file};
     struct stored_time creation = {0};
     struct stored_time warning = {0};

@@ -9,7 +9,9 @@ from __future__ import annotations
 import contextlib
 import fcntl
 import os
+import pathlib
 import pwd
+import re
 import shutil
 import smtplib
 import socket
@@ -25,6 +27,7 @@ import mailserver
 PATIENCE_S = 30
 REFUSAL, REPLY = "the probe refuses this", "451 4.3.0 the probe defers this"
 LOGIN, RECIPIENTS = "probe-login", ["a@probe.invalid", "b@probe.invalid"]
+RENEWAL_S = 86400  # how far the lifetime of a paused message moves into the future
 SENDER_WORD = 7  # of the request "job"
 INHERITED = ("command_directory", "daemon_directory", "meta_directory", "shlib_directory", "mail_owner", "setgid_group")
 QUEUES = "incoming", "active", "deferred", "defer", "bounce", "trace", "corrupt", "private", "public", "maildrop", "data"
@@ -48,17 +51,20 @@ class Inconclusive(Exception):
 
 
 def serve(listener: socket.socket, talk: Callable[[socket.socket], None]) -> None:
-    """Talk to one client after the other, in a thread."""
+    """Talk to each client in a thread."""
+    def attend(client: socket.socket) -> None:
+        with client, contextlib.suppress(OSError):
+            talk(client)
+
     def loop() -> None:
         with contextlib.suppress(OSError):
             while True:
-                with listener.accept()[0] as client, contextlib.suppress(OSError):
-                    talk(client)
+                threading.Thread(target=attend, args=(listener.accept()[0],), daemon=True).start()
     threading.Thread(target=loop, daemon=True).start()
 
 
 class Peers:
-    """The watcher, which refuses the first connection, and a receiver that defers both recipients inside TLS."""
+    """The watcher, which refuses the first connection and calls each sender paused, and a receiver that defers both recipients inside TLS."""
 
     def __init__(self, by_sender: bool) -> None:
         self.by_sender = by_sender
@@ -84,6 +90,8 @@ class Peers:
                 if self.by_sender:
                     client.send(b"s")  # VERDICT_BY_SENDER
                 client.send(answer.encode())
+            elif verb == "paused":
+                client.send(f"p{-RENEWAL_S}".encode())
 
     def receive(self, client: socket.socket) -> None:
         self.sessions += 1
@@ -112,6 +120,7 @@ def prepare(directory: str, library: str, port: int, by_sender: bool) -> None:
         "initial_destination_concurrency": "1" if by_sender else "5",  # with 1, a single failure suspends the destination
         "smtpd_authorized_xclient_hosts": "127.0.0.1", "mynetworks": "127.0.0.1", "smtpd_peername_lookup": "no",
         "local_recipient_maps": "", "alias_maps": "",
+        **({"maximal_queue_lifetime": "0", "bounce_queue_lifetime": "0"} if by_sender else {}),
         "import_environment": f"MAIL_CONFIG LANG=C ${{{{$process_name}} == {{master}} ? {{LD_PRELOAD={library}}}}}"}
     main_cf = "".join(f"{name} = {value}\n" for name, value in settings.items())
     for name, text in (("main.cf", f"{inherited}\n{main_cf}"), ("master.cf", MASTER_CF)):
@@ -146,13 +155,23 @@ def submit_with_login(directory: str) -> bool:
         client.sock = connection
         client.getreply()
         has_login = client.docmd("XCLIENT", f"LOGIN={LOGIN}")[0] == 220
-        client.sendmail("", RECIPIENTS, "\r\n")
+        client.sendmail("probe@sender.invalid", RECIPIENTS, "\r\n")
         client.close()
     return has_login
 
 
-def deliver_twice(directory: str, library: str, peers: Peers) -> tuple[str, set[str]]:
-    """Return the log, and the senders that the shim must have named."""
+def keeps_expired_mail(directory: str) -> bool:
+    """Wait until the queue manager has decided. Return whether a message has stayed, with a renewed lifetime."""
+    def files(queue: str) -> list[pathlib.Path]:
+        return [path for path in pathlib.Path(directory, queue).rglob("*") if path.is_file()]
+
+    mailserver.wait_for(lambda: not files("incoming") and not files("active"), PATIENCE_S)
+    times = [int(found) for path in files("deferred") for found in re.findall(rb"create_time=(\d+)", path.read_bytes())]
+    return any(began > time.time() + RENEWAL_S / 2 for began in times)
+
+
+def deliver_twice(directory: str, library: str, peers: Peers) -> tuple[str, set[str], bool]:
+    """Return the log, the senders that the shim must have named, and whether no paused mail has expired."""
     senders = {"uid:0"}
 
     def deferrals() -> int:
@@ -178,7 +197,8 @@ def deliver_twice(directory: str, library: str, peers: Peers) -> tuple[str, set[
                 if deferrals() < count:
                     log = mailserver.read(f"{directory}/log").strip()
                     raise Inconclusive(text or log.rpartition("\n")[2] or "its master(8) does not start")
-    return mailserver.read(f"{directory}/log"), senders
+            keeps_mail = not peers.by_sender or keeps_expired_mail(directory)
+    return mailserver.read(f"{directory}/log"), senders, keeps_mail
 
 
 def failed_assumptions(library: str, by_sender: bool = False) -> list[str]:
@@ -188,7 +208,7 @@ def failed_assumptions(library: str, by_sender: bool = False) -> list[str]:
     try:
         directory = tempfile.mkdtemp(prefix="slotshare-probe.", dir="/tmp")
         try:
-            log, senders = deliver_twice(directory, library, peers)
+            log, senders, keeps_mail = deliver_twice(directory, library, peers)
         finally:
             shutil.rmtree(directory, ignore_errors=True)  # its last daemons may still write
     except (OSError, mailserver.Failure) as error:
@@ -199,6 +219,7 @@ def failed_assumptions(library: str, by_sender: bool = False) -> list[str]:
         return ["defer one sender's mail without that of the others"]
     named = {request.split(" ")[SENDER_WORD] for request in peers.requests if request.startswith("job ")}
     holds = {"see the sender of a message": senders <= named or not by_sender,
+             "keep a paused sender's mail beyond its lifetime": keeps_mail,
              "see its service and queue file": peers.has("job 1 probe ") and not peers.has("job 1 probe -"),
              "refuse a connection": peers.sessions == 1,
              "give the reason of a refusal": REFUSAL in log,

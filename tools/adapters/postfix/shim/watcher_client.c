@@ -47,10 +47,14 @@ static int connect_to_unix_socket(int type, const char *path) {
     return fd;
 }
 
-static bool connect_to_or_start_watcher(void) {
+bool watcher_reconnect_if_running(void) {
     disconnect_from_watcher();
     watcher_fd = connect_to_unix_socket(SOCK_SEQPACKET, WATCHER_SOCKET);
-    if (watcher_fd >= 0 || access(WATCHER_OFF, F_OK) == 0) {
+    return watcher_fd >= 0;
+}
+
+static bool connect_to_or_start_watcher(void) {
+    if (watcher_reconnect_if_running() || access(WATCHER_OFF, F_OK) == 0) {
         return watcher_fd >= 0;
     }
 
