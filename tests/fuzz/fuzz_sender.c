@@ -1,11 +1,13 @@
 /* SPDX-License-Identifier: MIT */
 /* A queue file of Postfix. */
+#include <ctype.h>
 #include <string.h>
 #include <sys/mman.h>
 #include <unistd.h>
 
 #include "conf/base/sender.h"
 #include "tests/fuzz/input.h"
+#include "tools/adapters/postfix/lib/lifetime.h"
 #include "tools/adapters/postfix/lib/sender.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
@@ -23,5 +25,13 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     must(strcmp(sender.name, normal) == 0, "a sender would break the route tag");
     must(strpbrk(sender.host, "\t\n") == NULL && strpbrk(sender.address, "\t\n") == NULL,
          "an origin would break its line");
+
+    lifetime_renew(file, /* age_s = */ 0);
+    must(lseek(file, 0, SEEK_END) == (off_t)size, "a renewal has changed the file's size");
+    for (size_t i = 0; i < size; i++) {
+        uint8_t byte = 0;
+        must(pread(file, &byte, 1, (off_t)i) == 1, "no file");
+        must(byte == data[i] || (isdigit(byte) && isdigit(data[i])), "a renewal has damaged it");
+    }
     return 0;
 }

@@ -1,13 +1,14 @@
 /* SPDX-License-Identifier: MIT */
 /* What the Postfix adapter parses. Each input is tried as a request to the watcher, as a line of
- * `postqueue -j`, as a DNS answer, as a message of the queue manager, and as an SMTP dialogue in
- * which '|' changes the side. */
+ * `postqueue -j`, as a DNS answer, as a message of the queue manager or to the bounce service, and
+ * as an SMTP dialogue in which '|' changes the side. */
 #include <stdlib.h>
 #include <string.h>
 #include <sys/mman.h>
 #include <unistd.h>
 
 #include "tests/fuzz/input.h"
+#include "tools/adapters/postfix/shim/bounce_service.h"
 #include "tools/adapters/postfix/shim/dialogue.h"
 #include "tools/adapters/postfix/shim/queue_manager.h"
 #include "tools/adapters/postfix/shim/shim.h"
@@ -24,7 +25,8 @@ static void as_request(const char *data, size_t size) {
     if (packet != NULL && request_parse(packet, &request)) {
         check_id(request.queue_id);
         must(request.host_count <= MX_HOSTS_MAX, "too many hosts");
-        must(request.host_count > 0 || (request.verb != VERB_TURN && request.verb != VERB_CONNECT),
+        must(request.host_count > 0 || (request.verb != VERB_TURN && request.verb != VERB_CONNECT &&
+                                        request.verb != VERB_BOUNCE),
              "no host");
         must(request.recipients > 0 || request.verb != VERB_SEND, "no recipient");
     }
@@ -84,6 +86,19 @@ static void as_queue_manager(const char *data, size_t size) {
     (void)queue_manager_on_write(&whole, 0, data, size);
 }
 
+static void as_bounce(const char *data, size_t size) {
+    static int file = -1;
+    struct bounced bounced;
+    if (bounce_service_parse(data, size, "a.example", &bounced)) {
+        must(bounced.cause[0] != '\0' && strlen(bounced.cause) < REPLY_BYTES, "no cause");
+    }
+
+    file = file < 0 ? memfd_create("deferral", 0) : file;
+    must(lseek(file, 0, SEEK_SET) == 0, "no file");
+    const ssize_t written = bounce_service_write_with_reason(file, data, size, "a limit");
+    must(written == 0 || written == (ssize_t)size, "Postfix would repeat a part of its request");
+}
+
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     struct turn turn;
     as_request((const char *)data, size);
@@ -91,6 +106,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
                                &(struct listing_handlers){check_message, check_deferral});
     as_dialogue((const char *)data, size);
     as_queue_manager((const char *)data, size);
+    as_bounce((const char *)data, size);
     next_hop_reset();
     (void)next_hop_learn_dns_answer(data, (int)size, &turn);
     return 0;

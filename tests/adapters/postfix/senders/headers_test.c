@@ -10,12 +10,15 @@
 #include <string.h>
 #include <sys/mman.h>
 #include <sys/stat.h>
+#include <time.h>
 #include <unistd.h>
 
 #include <cmocka.h>
 
 #include "tools/adapters/postfix/lib/checks_text.h"
+#include "tools/adapters/postfix/lib/lifetime.h"
 #include "tools/adapters/postfix/lib/login_notes.h"
+#include "tools/adapters/postfix/lib/records.h"
 #include "tools/adapters/postfix/lib/sender.h"
 
 /* Each line is a record, and begins with its type. The file has the queue ID NEW. A rule has
@@ -34,13 +37,17 @@
 #define FILTERED(id) CLIENT("127.0.0.1", "10025", id) SMTPD("127.0.0.1", "NEW")
 #define FORGED LOGIN("victim", "GUESS")
 
-static struct postfix_sender expect(const char *name, enum loss loss, const char *records) {
+static int write_queue_file(const char *records) {
     const int file = memfd_create("queue file", 0);
     for (const char *at = records; *at != '\0'; at = strchr(at, '\n') + 1) {
         const int length = (int)strcspn(at + 1, "\n");
         assert_true(dprintf(file, "%c%c%.*s", *at, length, length, at + 1) > 0);
     }
+    return file;
+}
 
+static struct postfix_sender expect(const char *name, enum loss loss, const char *records) {
+    const int file = write_queue_file(records);
     const struct own_hops own = {geteuid(), "port:10025+uid:70120+192.0.2.7/32", {100, 200}};
     const struct postfix_sender sender = postfix_find_sender(file, "active/NEW", &own);
     (void)close(file);
@@ -143,21 +150,59 @@ static void a_notice_has_lost_nothing(void **state) {
     "NReceived: from pc (unknown [192.0.2.8])\nN\tby mta (Postfix) with ESMTPSA id " id "\n"
 #define NOTES WATCHER_DIRECTORY "/" LOGIN_NOTES_NAME
 
-static void a_note_names_the_login_of_just_its_message(void **state) {
-    char queue[] = "/tmp/slotshare-notes-XXXXXX";
-    (void)state;
-    assert_true(mkdtemp(queue) != NULL && chdir(queue) == 0 && mkdir(WATCHER_DIRECTORY, 0700) == 0);
-    assert_int_equal(close(creat(NOTES, 0600)), 0);
+static int make_notes(void **state) {
+    *state = mkdtemp(strdup("/tmp/slotshare-notes-XXXXXX"));
+    return *state == NULL || chdir(*state) != 0 || mkdir(WATCHER_DIRECTORY, 0700) != 0 ||
+           close(creat(NOTES, 0600)) != 0;
+}
 
+static int remove_notes(void **state) {
+    const bool has_failed = unlink(NOTES) != 0 || rmdir(WATCHER_DIRECTORY) != 0 ||
+                            chdir("/") != 0 || rmdir(*state) != 0;
+    free(*state);
+    return has_failed;
+}
+
+static void a_note_names_the_login_of_just_its_message(void **state) {
+    (void)state;
     const struct postfix_sender before =
         expect("bob", LOSS_NONE, FROM "Asasl_username=Bob\nM\n" UNNAMED("NEW"));
     login_notes_put(before.mark, before.name);
     expect("bob", LOSS_NONE, FROM FILTERED("NEW") UNNAMED("NEW"));
     expect(ENVELOPE, LOSS_UNNAMED, FROM FILTERED("NEW") UNNAMED("OTHER"));
     expect(ENVELOPE, LOSS_NONE, FROM FILTERED("OLD") SMTPD("192.0.2.8", "OLD") UNNAMED("NEW"));
+}
 
-    assert_true(unlink(NOTES) == 0 && rmdir(WATCHER_DIRECTORY) == 0 && chdir("/") == 0 &&
-                rmdir(queue) == 0);
+static void a_note_names_a_login_that_has_said_helo(void **state) {
+    (void)state;
+    const struct postfix_sender before =
+        expect("bob", LOSS_NONE, FROM "Asasl_username=bob\nM\n" SMTPD("192.0.2.8", "NEW"));
+    login_notes_put(before.mark, before.name);
+
+    expect("bob", LOSS_NONE, FROM FILTERED("NEW") SMTPD("192.0.2.8", "NEW"));
+    expect(ENVELOPE, LOSS_NONE, FROM FILTERED("NEW") SMTPD("192.0.2.8", "OTHER"));
+}
+
+#define INTERNAL "NReceived: by mta (Postfix)\nN\tid NEW; today\n"
+#define BOUNDARY(id) "NContent-Type: multipart/report;\nN\tboundary=\"" id ".1700000000/mta\"\n"
+#define NOTICE(id) "S\nOany@shop.example\nRowner@far.example\nM\n" INTERNAL BOUNDARY(id)
+
+static void a_notice_has_the_names_of_its_mail(void **state) {
+    (void)state;
+    login_notes_put(postfix_mark_for_notices("OLD"), "bob");
+
+    assert_true(expect("bob", LOSS_NONE, NOTICE("OLD")).is_notice);
+    assert_string_equal(expect("", LOSS_NONE, NOTICE("OTHER")).envelope, ENVELOPE);
+}
+
+static void an_author_cannot_pass_for_a_notice(void **state) {
+    (void)state;
+    login_notes_put(postfix_mark_for_notices("OLD"), "bob");
+
+    assert_false(
+        expect("uid:70001", LOSS_NONE, "S\nM\n" PICKUP("70001", "NEW") INTERNAL BOUNDARY("OLD"))
+            .is_notice);
+    assert_false(expect(ENVELOPE, LOSS_NONE, FROM "M\n" INTERNAL BOUNDARY("OLD")).is_notice);
 }
 
 #define DIRECT(address) "O" address "\nR" address "\n"
@@ -186,6 +231,55 @@ static void own_mail_keeps_its_name_at_an_alias(void **state) {
     expect("bob", LOSS_NONE, TO("Asasl_username=bob\n" ALIAS("a@b.example"), "192.0.2.8"));
 }
 
+#define SRS "SSRS0=ab=XY=shop.example=any@mta.example\n"
+
+static void forwarded_mail_is_automatic(void **state) {
+    (void)state;
+    assert_true(expect(ENVELOPE ".forwarded", LOSS_NONE, TO(ALIAS("a@b.example"), "192.0.2.8"))
+                    .is_automatic);
+    assert_true(
+        expect(ENVELOPE ".srs", LOSS_NONE, SRS CLIENT("10.1.2.3", "25", "NEW")).is_automatic);
+    assert_true(
+        expect("uid:70001", LOSS_NONE, FROM "M\n" INTERNAL PICKUP("70001", "OLD")).is_automatic);
+    assert_true(expect("uid:70001", LOSS_NONE, "S\nM\n" PICKUP("70001", "NEW")).is_automatic);
+}
+
+static void no_envelope_makes_the_mail_of_a_login_automatic(void **state) {
+    (void)state;
+    assert_false(expect("bob", LOSS_NONE, "S\n" FILTERED("OLD") LOGIN("bob", "OLD")).is_automatic);
+    assert_false(expect("bob", LOSS_NONE, SRS FILTERED("OLD") LOGIN("bob", "OLD")).is_automatic);
+    assert_false(
+        expect("uid:70001", LOSS_NONE, SRS "M\n" PICKUP("70001", "NEW") INTERNAL).is_automatic);
+}
+
+/* Renew a file with two times, and return those. */
+static void renew(const char *records, int32_t age_s, long long times[2]) {
+    struct reader in = {.fd = write_queue_file(records)};
+
+    lifetime_renew(in.fd, age_s);
+    for (int i = 0; i < 2 && records_read_next(&in); i++) {
+        times[i] = strtoll(in.text + strcspn(in.text, "0123456789"), NULL, 10);
+    }
+    (void)close(in.fd);
+}
+
+static void a_renewal_moves_the_lifetime_and_the_warning_only_forward(void **state) {
+    const time_t before = time(NULL);
+    long long times[2] = {0};
+    (void)state;
+
+    renew("Acreate_time=1000000000\nW     1000000500\nM\n", 70, times);
+    assert_in_range(times[0], before - 70, time(NULL) - 70);
+    assert_int_equal(times[1], times[0] + 500);
+
+    renew("Acreate_time=9000000000\nW     9000000500\nM\n", 70, times);
+    assert_int_equal(times[0], 9000000000);
+    renew("Acreate_time=1000000000.5\nW     1000000500\nM\n", 70, times);
+    assert_true(times[0] == 1000000000 && times[1] == 1000000500);
+}
+
+#define WITH_NOTES(test) cmocka_unit_test_setup_teardown(test, make_notes, remove_notes)
+
 int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(the_header_below_an_own_hop_is_believed),
@@ -201,7 +295,13 @@ int main(void) {
         cmocka_unit_test(a_wrapped_message_has_lost_its_login),
         cmocka_unit_test(a_header_without_the_name_has_lost_its_login),
         cmocka_unit_test(an_untrusted_filter_has_lost_the_login),
-        cmocka_unit_test(a_note_names_the_login_of_just_its_message),
+        WITH_NOTES(a_note_names_the_login_of_just_its_message),
+        WITH_NOTES(a_note_names_a_login_that_has_said_helo),
+        WITH_NOTES(a_notice_has_the_names_of_its_mail),
+        WITH_NOTES(an_author_cannot_pass_for_a_notice),
+        cmocka_unit_test(forwarded_mail_is_automatic),
+        cmocka_unit_test(no_envelope_makes_the_mail_of_a_login_automatic),
+        cmocka_unit_test(a_renewal_moves_the_lifetime_and_the_warning_only_forward),
         cmocka_unit_test(outside_mail_to_an_alias_counts_apart),
         cmocka_unit_test(own_mail_keeps_its_name_at_an_alias),
         cmocka_unit_test(a_notice_has_lost_nothing)};

@@ -24,8 +24,10 @@ add_test(NAME watcher_bystanders COMMAND watcher_day 1000001 1000016)
 add_test(NAME watcher_large_first COMMAND watcher_day 974)
 # On this day, a quota gets capacity just after the watcher has found it full.
 add_test(NAME watcher_races COMMAND watcher_day 69)
-set_tests_properties(watcher_day watcher_bystanders watcher_large_first watcher_races PROPERTIES TIMEOUT 1200)
-slotshare_label(quick watcher_day watcher_bystanders watcher_large_first watcher_races)
+add_test(NAME watcher_dead_lists COMMAND watcher_day 500001 500012)
+set(days watcher_day watcher_bystanders watcher_large_first watcher_races watcher_dead_lists)
+set_tests_properties(${days} PROPERTIES TIMEOUT 1200)
+slotshare_label(quick ${days})
 
 # The copies take the place of their originals in slotshare_watcher_parts.
 if(NOT SLOTSHARE_SANITIZE)
