@@ -9,7 +9,9 @@
 #include "conf/ruleset/ruleset.h"
 #include "include/private/pauses.h"
 #include "shm/api/handle.h"
+#include "shm/api/readonly_view.h"
 #include "shm/limits/caps.h"
+#include "shm/system/clock.h"
 
 static bool is_any_pause(const struct pause_name *name) {
     return name->kind != PAUSE_NONE;
@@ -19,25 +21,41 @@ static bool is_pause_of_senders(const struct pause_name *name) {
     return name->kind == PAUSE_FROM;
 }
 
+/* A program gives up if this exceeds its wait, so it must never be too long. `until` is rounded
+ * down to a second, and a pause can hold for a moment after it. */
+static int64_t time_left_ms(const struct ruleset_match *pause) {
+    const int64_t until_ms = (int64_t)MIN(pause->until, UINT32_MAX) * MS_PER_S;
+    const int64_t left_ms = until_ms - clock_read_ms(CLOCK_REALTIME) - 1;
+    return MAX(left_ms, 1);
+}
+
 static uint64_t longest_pause_ms(slotshare *handle, const struct slotshare_connection *connection,
                                  bool (*counts)(const struct pause_name *name)) {
+    struct readonly_view view;
     struct ruleset_matches matches;
-    int64_t longest_s = 0;
-    if (handle == NULL ||
-        caps_resolve_connection(&handle->segment, connection, /* is_message = */ true, &matches,
-                                /* rules_generation = */ NULL) != SLOTSHARE_OK) {
+    int64_t longest_ms = 0;
+    if (handle == NULL) {
+        return 0;
+    }
+
+    /* On a single host, a pause that is over stays until it refuses a request for a slot
+     * (reload.h). A program that waits for its end makes none. */
+    readonly_open(handle, &view);
+    const int result = caps_resolve_connection(&view.segment, connection, /* is_message = */ true,
+                                               &matches, /* rules_generation = */ NULL);
+    readonly_close(&view);
+    if (result != SLOTSHARE_OK) {
         return 0;
     }
 
     for (uint32_t i = 0; i < matches.count; i++) {
         const struct pause_name name = pause_name_of_counter(matches.match[i].counter);
         if (counts(&name)) {
-            /* A pause whose time is over holds until somebody removes it, which happens soon. */
-            const int64_t left_s = (int64_t)MIN(matches.match[i].until, UINT32_MAX) - time(NULL);
-            longest_s = MAX(longest_s, MAX(left_s, 1));
+            const int64_t left_ms = time_left_ms(&matches.match[i]);
+            longest_ms = MAX(longest_ms, left_ms);
         }
     }
-    return (uint64_t)longest_s * MS_PER_S;
+    return (uint64_t)longest_ms;
 }
 
 uint64_t slotshare_private_pause_ms(slotshare *handle,

@@ -168,6 +168,17 @@ class Pauses(Case):
                     self.host.shell(shlex.join(("slotshare", "resume", *option)))
                     eventually("its mail leaves", self.sender().deliver)
 
+    def test_a_timed_pause(self):
+        """On a quiet host without a bridge, nothing but the waiting program can notice that the pause is over."""
+        if not self.waits_out_a_pause:
+            return
+        self.prepare(limit(20))
+        for option in ("--from", LOGIN), ("--to", MX):
+            with self.subTest(option):
+                sender = self.sender(WAIT_S // 4)
+                self.assertEqual(self.pause(*option, "--for", "1s")[0], 0)
+                self.assertTrue(sender.deliver())
+
     def resume_beside_waiting_mail(self, option):
         """A program waits only for a pause that ends within its wait."""
         before = len(self.receiver.mails)

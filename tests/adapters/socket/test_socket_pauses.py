@@ -4,6 +4,7 @@
 import os
 import shutil
 import socket
+import time
 import unittest
 
 from kit.paths import SOURCE
@@ -57,6 +58,27 @@ class Pauses(Case):
     def test_a_pause_of_just_that_sender_holds_no_login(self):
         self.pause("--from", "from:bob@shop.example")
         self.assertEqual(self.ask("paused sender=shop from=bob@shop.example"), "no")
+
+    def test_a_timed_pause_ends_although_nobody_asks_for_a_slot(self):
+        self.pause("--from", "bob@shop.example", "--for", "1s")
+        eventually("it is over", lambda: self.ask("paused sender=shop from=bob@shop.example") == "no")
+
+    def test_the_answer_is_never_longer_than_the_rest_of_the_pause(self):
+        """Otherwise a program would give up, although it may wait for long enough."""
+        self.pause("--from", "bob", "--for", "1h")
+        latest_end = time.monotonic() + 3600
+        for _ in range(4):
+            time.sleep(0.3)
+            asked = time.monotonic()
+            self.assertLessEqual(int(self.ask("paused sender=bob").split()[1]) / 1000, latest_end - asked)
+
+    def test_requests_wait_out_a_timed_pause(self):
+        run = SLOTSHARE, "run", "--sender", "bob", "--host", "other.example", "--wait", "60", "true"
+        for option in ("--from", "bob"), ("--all-mail",):
+            self.pause(*option, "--for", "1s")
+            self.assertRegex(self.ask("take sender=bob host=other.example send wait=60"), "^ok")
+            self.pause(*option, "--for", "1s")
+            self.assertEqual(self.call(*run)[0], 0)
 
     def test_a_delivery_of_exim_that_waits_for_a_slot_meets_a_new_pause(self):
         holder = self.begin("take host=one.example")
