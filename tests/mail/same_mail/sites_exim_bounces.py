@@ -64,6 +64,13 @@ def bounces_use_up_a_senders_limit(t: Trial) -> None:
 
     t.send([(FORGED, "root@localhost")], prefix="local", login=MALLORY)
     t.until("local mail arrives", lambda: "local0@" in server.host.read("/var/mail/mail"))
+    if t.with_slotshare:
+        server.host.run("mv", "/run/slotshare/socket", "/run/slotshare/away")
+        t.send([(ALICE, "root@localhost"), (ALICE, "u@void.example")], prefix="down", login=ALICE)
+        t.until("local mail arrives without the service", lambda: "down0@" in server.host.read("/var/mail/mail"))
+        t.until("the dead domain waits for the service", lambda: "== u@void.example" in t.log())
+        server.host.run("mv", "/run/slotshare/away", "/run/slotshare/socket")
+        t.ignored.append("down1")
     t.until_arrived(t.send(to("dead.example", 1, ALICE), prefix="typo", login=ALICE), "the bystander gets the bounce")
 
     t.dns.failing.clear()

@@ -31,7 +31,7 @@ def advice(routers: dict[str, dict[str, str]], warning_condition: str) -> list[s
     lookups = {name: options for name, options in routers.items() if looks_up_mx_hosts(options)}
     if lookups and not any("event=dead" in options.get(DEAD_OPTION, "") for options in lookups.values()):
         texts.append(f"the router {list(lookups)[-1]} lacks '{DEAD_OPTION} = {DEAD}', so a sender's limits miss dead domains")
-    if "event=pause" not in next(iter(routers.values()), {}).get("condition", ""):
+    if "event=pause" not in next(iter(routers.values()), {}).get("data", ""):
         texts.append("slotshare.router is not the first router, so a forced delivery can bounce a paused sender's mail")
     if "slotshare_paused" not in warning_condition:
         texts.append(f"{WARNING_OPTION} does not know of pauses, so a paused sender's mail causes warnings of delay")
