@@ -42,7 +42,9 @@ exports.hook_rcpt = (next, connection, [recipient]) => {
     next(OK);
 };
 """
-HARAKA_FILTER = "exports.hook_data_post = (next, { transaction }) => { transaction.add_header('X-Scanned', 'yes'); setTimeout(next, 20); };\n"
+HARAKA_FILTER = """
+exports.hook_data_post = (next, { transaction }) => { transaction.add_header('X-Scanned', 'yes'); setTimeout(next, 20); };
+"""
 HARAKA_SENDMAIL = """\
 #!/usr/bin/python3
 import email, email.utils, smtplib, sys

@@ -32,7 +32,8 @@ RELAY, LOGIN, PASSWORD = "relay.example", "shop", "secret"
 GREYLISTED, MAILBOX_FULL = "450 4.2.0 Greylisted, try again in five minutes", "452 4.2.2 The mailbox is full"
 REJECTIONS = {"unknown": "550 5.1.1 no such user", "blocked": "550 5.7.1 Your address is blocked"}
 # The first word of the recipients that bounce, and their part of those that no host puts off.
-REJECTS = {"a few mailboxes": ("unknown", 0.1), "most mailboxes": ("unknown", 0.8), "by policy": ("blocked", 0.8), "the text": ("spam", 0.5)}
+REJECTS = {"a few mailboxes": ("unknown", 0.1), "most mailboxes": ("unknown", 0.8),
+           "by policy": ("blocked", 0.8), "the text": ("spam", 0.5)}
 # Postfix gives the error of the last address that it has tried: a busy host, or the dead one after it.
 SUSPENDED = re.compile(r"to=<(\S+)>, .* temporarily suspended: (?:host \S+ refused to talk to me: 421|connect to \S+ Connection refused)")
 
@@ -64,8 +65,8 @@ def add_target(t, rng, name, behaviour, is_relay):
                    "refuses the login": {"refuse_login": rng.choice(["535 5.7.8 Wrong password", "454 4.7.0 Log in later"])},
                    "is slow": {"greeting_s": 4, "message_s": 2}, "hangs": {"hangs": True, "pipelining": False}}.get(behaviour, {})
         passwords = {LOGIN: PASSWORD} if is_relay or behaviour == "refuses the login" else None
-        receiver = t.receiver(name, address=address, refuse=recipient_rule(behaviour, answered), refuse_text=refuse_text, passwords=passwords,
-                              **{"message_s": 0.7, **options})
+        receiver = t.receiver(name, address=address, refuse=recipient_rule(behaviour, answered), refuse_text=refuse_text,
+                              passwords=passwords, **{"message_s": 0.7, **options})
     return Target(name, address, behaviour, receiver, answered=answered)
 
 

@@ -28,7 +28,8 @@ def of_postfix(listing: bytes) -> Iterator[tuple[str, Envelope]]:
         except ValueError:
             continue  # postqueue was interrupted
         sender = "" if message["sender"] == "MAILER-DAEMON" else message["sender"]
-        yield message["queue_id"], Envelope(message["arrival_time"], encoded(sender), [encoded(to["address"]) for to in message["recipients"]])
+        recipients = [encoded(recipient["address"]) for recipient in message["recipients"]]
+        yield message["queue_id"], Envelope(message["arrival_time"], encoded(sender), recipients)
 
 
 def of_exim(queued_at: int, sender: bytes, lines: Iterable[bytes]) -> Envelope:
