@@ -1,5 +1,7 @@
 # SPDX-License-Identifier: MIT
 """The lines that keep Exim's notices within a sender's limits and pauses: for dead domains, and for warnings of delay."""
+from __future__ import annotations
+
 import re
 
 from exim_batches import looks_up_mx_hosts, mentions
