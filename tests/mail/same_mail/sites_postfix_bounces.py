@@ -54,7 +54,8 @@ def dead_list(t, **settings):
     kinds = "unknown{}@one.example", "u{}@gone.example", "u{}@one.example"
     flood = t.send([(FORGED, kinds[n % 3].format(n)) for n in range(3 * quota)], login=LOGIN)
     typos = t.send([(ALICE, ["u@one.example", "unknown@one.example", "u@gone.example"])], login="alice")
-    t.until_arrived(typos, "a bystander has its mail and its bounces")
+    typos += t.send(to("gone.example", 6, ALICE), login="bob")  # in a cluster, only these bounces ask for his shares
+    t.until_arrived(typos, "bystanders have their mail and their bounces")
 
     if t.with_slotshare:
         t.until("all has left or waits", lambda: settled(t, flood) + deferred(t) >= len(flood), lambda: deferred(t))
@@ -62,7 +63,8 @@ def dead_list(t, **settings):
         t.each("flush")
         time.sleep(2)
         t.require(settled(t, flood) == quota, f"{settled(t, flood)} recipients under a limit of {quota}")
-        t.require((used(t, LOGIN), used(t, "alice")) == (quota, 3), f"counted {used(t, LOGIN)} and {used(t, 'alice')}")
+        counted = [used(t, login) for login in (LOGIN, "alice", "bob")]
+        t.require(counted == [quota, 3, 6], f"counted {counted}")
         t.each("kill_slotshare")  # the next watcher knows the mail only from the reasons in the queue
         t.limits[0].recipients = 1000, 3600
         t.reload_limits()

@@ -64,7 +64,7 @@ def serve(listener: socket.socket, talk: Callable[[socket.socket], None]) -> Non
 
 
 class Peers:
-    """The watcher, which refuses the first connection and calls each sender paused, and a receiver that defers both recipients inside TLS."""
+    """The watcher, which refuses the first connection and calls each sender paused, and a receiver that defers all inside TLS."""
 
     def __init__(self, by_sender: bool) -> None:
         self.by_sender = by_sender
