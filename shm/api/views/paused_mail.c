@@ -11,7 +11,6 @@
 #include "shm/api/handle.h"
 #include "shm/api/readonly_view.h"
 #include "shm/limits/caps.h"
-#include "shm/system/clock.h"
 
 static bool is_any_pause(const struct pause_name *name) {
     return name->kind != PAUSE_NONE;
@@ -24,8 +23,11 @@ static bool is_pause_of_senders(const struct pause_name *name) {
 /* A program gives up if this exceeds its wait, so it must never be too long. `until` is rounded
  * down to a second, and a pause can hold for a moment after it. */
 static int64_t time_left_ms(const struct ruleset_match *pause) {
-    const int64_t until_ms = (int64_t)MIN(pause->until, UINT32_MAX) * MS_PER_S;
-    const int64_t left_ms = until_ms - clock_read_ms(CLOCK_REALTIME) - 1;
+    struct timespec now;
+    (void)clock_gettime(CLOCK_REALTIME, &now);
+
+    const int64_t left_s = (int64_t)MIN(pause->until, UINT32_MAX) - now.tv_sec;
+    const int64_t left_ms = left_s * MS_PER_S - now.tv_nsec / NS_PER_MS - 1;
     return MAX(left_ms, 1);
 }
 
