@@ -188,11 +188,14 @@ def logins_stay_secret(t):
     t.until("the next watcher knows the sender", lambda: time.sleep(1) or queued_of(server, LOGIN) == len(held))
     t.require(t.log().count("status=deferred") == len(held), "the next watcher has retried the mail to learn its sender")
 
-    operator_types(t, f"slotshare pause --from {LOGIN}")
     t.until("the sender is warned", lambda: len(notices("delayed")) == len(held), nudge=server.flush)
+    operator_types(t, f"slotshare pause --from {LOGIN}")
     t.until("the pause is the reason", lambda: "paused" in server.run("mailq"), nudge=server.flush)
     require_secret()
     server.run("postsuper", "-e", "ALL")
+    t.until("the pause keeps the mail", lambda: t.log().count("stays in the queue") >= len(held), nudge=server.flush)
+    t.require(not notices("failed"), "paused mail has bounced")
+    operator_types(t, f"slotshare resume --from {LOGIN}")
     t.until("the mail has bounced", lambda: len(notices("failed")) == len(held), nudge=server.flush)
     t.require(not any(LOGIN.encode() in message.text for message in t.ledger.messages), "a notice names the login")
 
