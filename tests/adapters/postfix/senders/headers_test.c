@@ -148,19 +148,20 @@ static void a_notice_has_lost_nothing(void **state) {
 
 #define UNNAMED(id)                                                                                \
     "NReceived: from pc (unknown [192.0.2.8])\nN\tby mta (Postfix) with ESMTPSA id " id "\n"
+#define NOTES_TEMPLATE "/tmp/slotshare-notes-XXXXXX"
 #define NOTES WATCHER_DIRECTORY "/" LOGIN_NOTES_NAME
 
 static int make_notes(void **state) {
-    *state = mkdtemp(strdup("/tmp/slotshare-notes-XXXXXX"));
+    static char queue[sizeof NOTES_TEMPLATE];
+    memcpy(queue, NOTES_TEMPLATE, sizeof queue);
+    *state = mkdtemp(queue);
     return *state == NULL || chdir(*state) != 0 || mkdir(WATCHER_DIRECTORY, 0700) != 0 ||
            close(creat(NOTES, 0600)) != 0;
 }
 
 static int remove_notes(void **state) {
-    const bool has_failed = unlink(NOTES) != 0 || rmdir(WATCHER_DIRECTORY) != 0 ||
-                            chdir("/") != 0 || rmdir(*state) != 0;
-    free(*state);
-    return has_failed;
+    return unlink(NOTES) != 0 || rmdir(WATCHER_DIRECTORY) != 0 || chdir("/") != 0 ||
+           rmdir(*state) != 0;
 }
 
 static void a_note_names_the_login_of_just_its_message(void **state) {
