@@ -2,6 +2,7 @@
 """What became of each message, and how that differs between two trials."""
 
 import collections
+import itertools
 import re
 
 # All that a receiver knows about one copy of a message, except for the time.
@@ -25,7 +26,8 @@ def keys(message):
     identity = found[1].decode() if found else "unknown"
     if message.sender:
         return [(identity, recipient, "mail") for recipient in message.recipients]
-    reports = [*zip(RECIPIENT.findall(message.text), ACTION.findall(message.text), strict=False)] or [(b"unknown",) * 2]
+    actions = ACTION.findall(message.text) or itertools.repeat(b"failed")  # Haraka names none if only some have failed
+    reports = [*zip(RECIPIENT.findall(message.text), actions, strict=False)] or [(b"unknown",) * 2]
     return [(identity, recipient.decode(), f"notice ({action.decode()})") for recipient, action in reports]
 
 
