@@ -54,24 +54,6 @@ json_t *pauses_read(slotshare *handle) {
     return pauses;
 }
 
-bool pauses_hold_sender(slotshare *handle, const char *sender) {
-    char identity[SLOTSHARE_BINDING_MAX + 1];
-    const struct slotshare_connection connection = {.binding = identity};
-    struct slotshare_explanation why;
-
-    (void)slotshare_with_sender(identity, /* binding = */ NULL, sender);
-    if (handle == NULL || slotshare_explain(handle, &connection, &why) != SLOTSHARE_OK) {
-        return false;
-    }
-
-    for (uint32_t i = 0; i < why.count; i++) {
-        if (pause_name_of_counter(why.counter[i].counter).kind == PAUSE_FROM) {
-            return true;
-        }
-    }
-    return false;
-}
-
 bool pauses_have_room(const json_t *pauses, const struct pause_name *name) {
     const bool is_of_one_sender = name->kind == PAUSE_FROM && strstr(name->value, "*@") == NULL;
     const size_t max = is_of_one_sender ? PAUSES_MAX : 2 * PAUSES_MAX;

@@ -19,11 +19,6 @@ json_t *pauses_read(slotshare *handle);
 /** Return the element of this pause; NULL: there is none. The array need not be trusted. */
 const json_t *pauses_find(const json_t *pauses, const struct pause_name *name);
 
-/** Return whether a pause of senders holds this one's mail. One of all mail does not count.
- * @param handle  NULL: there are no pauses
- * @param sender  as for slotshare_with_sender() */
-bool pauses_hold_sender(slotshare *handle, const char *sender);
-
 /** Return whether another pause can be set. When PAUSES_MAX are in force, there is as much room
  * again for the wider ones that can replace those of single senders, and always for all mail. */
 bool pauses_have_room(const json_t *pauses, const struct pause_name *name);

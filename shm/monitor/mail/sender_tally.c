@@ -14,8 +14,8 @@
 #include "base/macros.h"
 #include "base/time_units.h"
 #include "conf/base/local_user.h"
+#include "include/private/pauses.h"
 #include "shm/monitor/mail/limits.h"
-#include "shm/monitor/pauses.h"
 #include "shm/util/cache.h"
 
 enum {
@@ -182,7 +182,7 @@ static void report_sender(slotshare *handle, struct mail_report *report, struct 
     struct sender_figures figures = add_up_quarters(tally, now_s);
     if (tally->is_paused || sender_figures_unknown(&figures) > 0) {
         tally->cached.used_at = now_s;
-        tally->is_paused = pauses_hold_sender(handle, tally->sender);
+        tally->is_paused = slotshare_private_sender_pause_ms(handle, tally->sender) > 0;
     }
     if (tally->is_paused) {
         excuse_all_evidence(tally, now_s);

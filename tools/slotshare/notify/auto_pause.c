@@ -16,7 +16,8 @@
 #include "conf/base/name.h"
 #include "conf/base/parser.h"
 #include "conf/check/senders.h"
-#include "shm/monitor/pauses.h"
+#include "conf/overrides/pause_name.h"
+#include "include/private/pauses.h"
 #include "shm/monitor/senders/title.h"
 #include "shm/util/json_fields.h"
 #include "tools/lib/print.h"
@@ -52,6 +53,10 @@ static bool suspect_init(struct suspect *out, const char *name) {
         typed_sender_name_other(&typed, out->with_uid);
     }
     return true;
+}
+
+static bool is_paused(const struct round *round, const struct suspect *suspect) {
+    return slotshare_private_sender_pause_ms(round->snapshot->handle, suspect->with_uid) > 0;
 }
 
 /* Does a limit of this sender name the alarm? One that is only observed refuses no mail, so it
@@ -125,8 +130,7 @@ static void follow_pauses_of_floods(const struct round *round, json_t *floods) {
 
     json_object_foreach_safe(floods, next, sender, remembered) {
         struct suspect suspect;
-        if (suspect_init(&suspect, sender) &&
-            pauses_hold_sender(round->snapshot->handle, suspect.with_uid)) {
+        if (suspect_init(&suspect, sender) && is_paused(round, &suspect)) {
             set_time(remembered, "paused_at", round->now);
             set_time(remembered, "seen_at", round->now);
         } else if (round->now - field_number(remembered, "seen_at") > REMEMBER_S) {
@@ -183,8 +187,7 @@ bool auto_pause_run(const struct round *round, json_t *floods) {
 
         const bool is_due = round->is_speaker && round_confirms(round, row) &&
                             pauses_before + added < AUTO_PAUSES_MAX;
-        if (is_due && !pauses_hold_sender(round->snapshot->handle, suspect.with_uid) &&
-            pause_suspect(round, &suspect, reason)) {
+        if (is_due && !is_paused(round, &suspect) && pause_suspect(round, &suspect, reason)) {
             set_time(json_object_get(floods, suspect.name), "paused_at", round->now);
             added++;
         }

@@ -13,7 +13,6 @@
  */
 #include "conf/base/sender.h"
 #include "include/private/pauses.h"
-#include "shm/monitor/pauses.h"
 #include "tools/adapters/exim/service/dead_domain.h"
 #include "tools/adapters/exim/service/delivery.h"
 #include "tools/adapters/exim/service/queue_runs.h"
@@ -68,12 +67,10 @@ static void note_held_address(struct service *service, struct client *client,
     }
 }
 
-/* The first question is cheap, but also finds a pause of all mail. */
 static bool is_sender_paused(struct service *service, const struct request *request) {
-    const struct slotshare_connection sender = {.binding = request->to.binding};
+    const struct identity identity = identity_split(request->to.binding);
     return service_ensure_segment_open(service) == SLOTSHARE_OK &&
-           slotshare_private_pause_ms(service->segment.handle, &sender) != 0 &&
-           pauses_hold_sender(service->segment.handle, identity_split(sender.binding).sender);
+           slotshare_private_sender_pause_ms(service->segment.handle, identity.sender) != 0;
 }
 
 static void append_name_of_pause(struct service *service, struct client *client) {
