@@ -12,6 +12,7 @@ struct delivery_result {
     enum mail_outcome outcome;
     const char *reply;
     struct slotshare_connection to;
+    const char *sender;  /**< as the mail server names it, such as "uid:33" */
     const char *message; /**< its name in the queue */
     int64_t age_s;       /**< the time since the message was queued */
     bool is_relay;       /**< the next hop is the one for all mail */

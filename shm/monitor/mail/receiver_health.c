@@ -12,9 +12,12 @@
 #include "shm/monitor/mail/receiver_health.h"
 
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
+#include <unistd.h>
 
 #include "base/macros.h"
+#include "conf/base/local_user.h"
 #include "shm/monitor/mail/cut_off.h"
 #include "shm/monitor/mail/limits.h"
 #include "shm/util/cache.h"
@@ -180,6 +183,15 @@ static bool stays_on_this_host(const char *host, const struct delivery_result *a
     return is_this_host(host) && !attempt->is_relay && !attempt->is_of_worker;
 }
 
+/* `slotshare notify` runs as the same user as the holders. The failure of a notice must not raise
+ * an alarm, which would cause the next one. */
+static bool is_notice(const struct delivery_result *attempt) {
+    char number[SLOTSHARE_SENDER_MAX + 1];
+
+    return attempt->sender != NULL && local_user_number(attempt->sender, number) &&
+           geteuid() != 0 && strtoul(number + strlen(USER_PREFIX), NULL, 10) == geteuid();
+}
+
 void receiver_health_note(slotshare *handle, const struct delivery_result *result, int64_t now_s) {
     const char *host = text_or(result->to.host, text_or(result->to.domain, ""));
     const char *domain = text_or(result->to.domain, host);
@@ -196,7 +208,8 @@ void receiver_health_note(slotshare *handle, const struct delivery_result *resul
         (void)slotshare_report_for(handle, NULL, &attempt.to, SLOTSHARE_REPORT_ACCEPTED, "");
     }
 
-    if (*domain == '\0' || stays_on_this_host(host, &attempt)) {
+    if (*domain == '\0' || stays_on_this_host(host, &attempt) ||
+        (!is_accepted && is_notice(&attempt))) {
         return;
     }
 

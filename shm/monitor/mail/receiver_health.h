@@ -6,7 +6,8 @@
  *
  * A receiver is *failing* if four different messages in a row have failed there, and it has
  * accepted nothing for two minutes. Replies 4xx count only once they have lasted fifteen minutes.
- * Bounces and replies about a mailbox never count, and closing the receiver's limit ends the run.
+ * Bounces, our own notices and replies about a mailbox never count, and closing the receiver's
+ * limit ends the run.
  *
  * A *receiver* is the relay, a content filter, or a limit that names hosts or domains. All other
  * domains form one more, at which each domain's rejections count once. Such a domain is a receiver

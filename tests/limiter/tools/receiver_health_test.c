@@ -74,6 +74,7 @@ static void attempt(const char *domain, int count, enum mail_outcome outcome, co
                                                        .is_filter = usual.is_filter,
                                                        .is_of_worker = usual.is_of_worker,
                                                        .is_bounce = usual.is_bounce,
+                                                       .sender = usual.sender,
                                                        .message = message},
                              now_s);
     }
@@ -233,6 +234,24 @@ static void replies_about_a_mailbox_never_count(void **state) {
     assert_int_equal(alarms(), 0);
 }
 
+static void refused_notices_never_count(void **state) {
+    (void)state;
+    const uid_t own = getuid() != 0 ? getuid() : 4242;
+    char sender[32];
+    (void)snprintf(sender, sizeof sender, "uid:%u/slotshare", own);
+    usual.sender = sender;
+
+    assert_int_equal(seteuid(own), 0);
+    attempt("large", 9, MAIL_REJECTED, "554 5.7.1 no");
+    const size_t after_notices = alarms();
+    usual.sender = "uid:4243";
+    attempt("large", 9, MAIL_REJECTED, "554 5.7.1 no");
+    assert_int_equal(seteuid(getuid()), 0);
+
+    assert_int_equal(after_notices, 0);
+    assert_int_equal(alarms(), 1);
+}
+
 static void refused_bounces_never_count(void **state) {
     (void)state;
     usual.is_bounce = true;
@@ -389,6 +408,7 @@ int main(void) {
         cmocka_unit_test_setup(a_route_that_works_hides_no_other, next_day),
         cmocka_unit_test_setup(replies_about_a_mailbox_never_count, next_day),
         cmocka_unit_test_setup(refused_bounces_never_count, next_day),
+        cmocka_unit_test_setup(refused_notices_never_count, next_day),
         cmocka_unit_test_setup(a_domain_without_a_limit_needs_a_hundred_messages, next_day),
         cmocka_unit_test_setup(accepted_bounces_do_not_hide_a_blocklist, next_day),
         cmocka_unit_test_setup(a_pause_ends_the_alarm, next_day),

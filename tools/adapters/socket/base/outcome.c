@@ -6,6 +6,7 @@
  */
 #include "tools/adapters/socket/base/outcome.h"
 
+#include "conf/base/sender.h"
 #include "shm/monitor/mail/receiver_health.h"
 #include "tools/adapters/socket/base/backlog.h"
 
@@ -18,9 +19,11 @@ void record_outcome(struct service *service, const struct request *request,
         backlog_note_retry(service, request, class);
     }
 
+    const struct identity identity = identity_split(request->to.binding);
     const struct delivery_result result = {.outcome = outcome,
                                            .reply = request->reply,
                                            .to = names_for_limits(service, request),
+                                           .sender = identity.sender,
                                            .message = request->message,
                                            .age_s = request->queued_ms / 1000,
                                            .is_relay = request->alias != NULL};

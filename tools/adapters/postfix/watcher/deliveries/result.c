@@ -25,6 +25,7 @@ static void note_health(const struct job *job, enum mail_outcome outcome) {
     const struct delivery_result delivery = {.outcome = outcome,
                                              .reply = job->result.reply,
                                              .to = route_connection_names(route),
+                                             .sender = job->sender,
                                              .message = job->queue_id,
                                              .age_s = time(NULL) - job->born_at,
                                              .is_relay =
