@@ -36,7 +36,7 @@ struct tally {
 
 static struct tally tallies[16384];
 static struct cached unknown_recipients[32768]; /* by sender and address */
-static bool has_suspect;
+static bool needs_report;
 
 /* ---- counting ---- */
 
@@ -113,6 +113,7 @@ void sender_tally_note_bounce(const struct sender_mail *mail, const char *recipi
         fate = FATE_EXCUSED;
     }
     add_to_tally(tally, fate, /* recipients = */ 1, now_s);
+    needs_report = true;
 }
 
 enum fate sender_tally_fate_of_reply(const char *reply) {
@@ -190,7 +191,7 @@ static void report_sender(slotshare *handle, struct mail_report *report, struct 
     }
 
     /* The other hosts can have the rest of the evidence. */
-    has_suspect |= sender_figures_unknown(&figures) >= UNKNOWN_RECIPIENTS_MIN / 4;
+    needs_report |= sender_figures_unknown(&figures) >= UNKNOWN_RECIPIENTS_MIN / 4;
 
     char identity[SLOTSHARE_BINDING_MAX + 1];
     (void)slotshare_with_sender(identity, /* binding = */ NULL, tally->sender);
@@ -199,8 +200,8 @@ static void report_sender(slotshare *handle, struct mail_report *report, struct 
     report->sender[report->senders++] = figures;
 }
 
-bool sender_tally_has_suspect(void) {
-    return has_suspect;
+bool sender_tally_needs_report(void) {
+    return needs_report;
 }
 
 void sender_tally_report(slotshare *handle, struct mail_report *report, int64_t now_s) {
@@ -218,7 +219,7 @@ void sender_tally_report(slotshare *handle, struct mail_report *report, int64_t 
     }
     qsort(ranking, count, sizeof *ranking, compare_heaviest_first);
 
-    has_suspect = false;
+    needs_report = false;
     report->tallies_senders = true;
     report->omits_senders = count > MAIL_REPORT_SENDERS;
     for (size_t i = 0; i < count && i < MAIL_REPORT_SENDERS; i++) {

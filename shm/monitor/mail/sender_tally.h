@@ -42,8 +42,9 @@ enum fate sender_tally_fate_of_reply(const char *reply);
  * each such delivery before each sender_tally_report(), because a receiver can hang. */
 void sender_tally_note_sending(const char *sender, int64_t now_s);
 
-/** Does a sender have so much evidence that each change matters? Then report every few seconds. */
-bool sender_tally_has_suspect(void);
+/** Has a recipient bounced since the last report, or is a sender near the alarm? Then report within
+ * a few seconds. */
+bool sender_tally_needs_report(void);
 
 /** Add the senders with the most unknown recipients and the most mail to the report, and find out
  * which of them are paused. @param handle  NULL: there are no pauses */

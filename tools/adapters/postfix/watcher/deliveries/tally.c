@@ -14,8 +14,6 @@
 #include "tools/adapters/lib/service/events.h"
 #include "tools/adapters/postfix/watcher/base/segment.h"
 
-static bool has_unreported_bounce;
-
 static struct sender_mail mail_of(const struct job *job) {
     return (struct sender_mail){.sender = job->sender,
                                 .age_s = time(NULL) - job->born_at,
@@ -29,11 +27,6 @@ static void settle(struct job *job, enum fate fate, unsigned recipients) {
     if (recipients > 0) {
         sender_tally_note(&mail, fate, recipients, now / MS_PER_S);
     }
-}
-
-/* A job asks for its turn, or for a connection, as soon as its next hop has an address. */
-static bool has_found_receiver(const struct job *job) {
-    return !job->goes_to_filter && (job->host_count > 0 || job->connects > 0);
 }
 
 void tally_note_accepted(struct job *job, unsigned recipients) {
@@ -52,12 +45,11 @@ void tally_note_bounce(struct job *job, const struct request *bounced) {
     sender_tally_note_bounce(&mail, recipient, fate, now / MS_PER_S);
 
     job->unsettled -= MIN(1U, job->unsettled);
-    has_unreported_bounce |= job->sender[0] != '\0';
 }
 
 void tally_note_held(struct job *job, const struct route *route) {
     const struct slotshare_connection names = route_connection_names(route);
-    const bool has_no_domain = job->request.verb == VERB_BOUNCE && !has_found_receiver(job);
+    const bool has_no_domain = job->request.verb == VERB_BOUNCE && !job_has_found_receiver(job);
 
     if (!job->goes_to_filter && slotshare_private_pause_ms(segment.handle, &names) == 0) {
         settle(job, has_no_domain ? FATE_HELD_NO_DOMAIN : FATE_HELD, job->unsettled);
@@ -72,20 +64,4 @@ void tally_note_end(struct job *job, const struct request *done) {
     if (is_deferred && !job->goes_to_filter && !job_sender_is_paused(job)) {
         settle(job, FATE_DEFERRED, job->unsettled);
     }
-}
-
-bool tally_needs_report(void) {
-    return has_unreported_bounce || sender_tally_has_suspect();
-}
-
-void tally_add_to_report(struct mail_report *report) {
-    const struct job *job;
-    TAILQ_FOREACH(job, &jobs, link) {
-        if (has_found_receiver(job) && job->state != JOB_REFUSED) {
-            sender_tally_note_sending(job->sender, now / MS_PER_S);
-        }
-    }
-
-    sender_tally_report(segment.handle, report, now / MS_PER_S);
-    has_unreported_bounce = false;
 }

@@ -5,7 +5,6 @@
  * each job (one delivery, job.h). The shim reports those that are accepted or bounce. The others
  * stay *unsettled*, until a limit holds them or the delivery ends.
  */
-#include "shm/monitor/mail/report.h"
 #include "tools/adapters/postfix/watcher/deliveries/job.h"
 
 void tally_note_accepted(struct job *job, unsigned recipients);
@@ -18,8 +17,3 @@ void tally_note_held(struct job *job, const struct route *route);
 
 /** The delivery has ended. done: the shim's last request */
 void tally_note_end(struct job *job, const struct request *done);
-
-/** Has a recipient bounced since the last report, or is a sender near the alarm? */
-bool tally_needs_report(void);
-
-void tally_add_to_report(struct mail_report *report);

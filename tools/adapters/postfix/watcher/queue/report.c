@@ -12,6 +12,7 @@
 #include "base/time_units.h"
 #include "shm/monitor/mail/receiver_health.h"
 #include "shm/monitor/mail/rows.h"
+#include "shm/monitor/mail/sender_tally.h"
 #include "shm/system/clock.h"
 #include "tools/adapters/lib/service/events.h"
 #include "tools/adapters/postfix/watcher/base/problems.h"
@@ -19,7 +20,6 @@
 #include "tools/adapters/postfix/watcher/base/segment.h"
 #include "tools/adapters/postfix/watcher/base/settings.h"
 #include "tools/adapters/postfix/watcher/deliveries/job.h"
-#include "tools/adapters/postfix/watcher/deliveries/tally.h"
 #include "tools/adapters/postfix/watcher/queue/census.h"
 #include "tools/adapters/postfix/watcher/queue/queue.h"
 
@@ -156,6 +156,16 @@ static bool class_is_worth_reporting(const struct mail_class *class,
 
 /* ---- the file ---- */
 
+static void add_senders(struct mail_report *report) {
+    const struct job *job;
+    TAILQ_FOREACH(job, &jobs, link) {
+        if (job_has_found_receiver(job) && job->state != JOB_REFUSED) {
+            sender_tally_note_sending(job->sender, now / MS_PER_S);
+        }
+    }
+    sender_tally_report(segment.handle, report, now / MS_PER_S);
+}
+
 static struct mail_report *build_report(void) {
     struct mail_report *report = mail_report_create("Postfix");
     if (report == NULL) {
@@ -181,7 +191,7 @@ static struct mail_report *build_report(void) {
     report->lifetime_s = lifetimes_of_mail_s();
     problems_add_to_report(report);
     receiver_health_report(segment.handle, report, now / MS_PER_S);
-    tally_add_to_report(report);
+    add_senders(report);
     return report;
 }
 
@@ -208,7 +218,7 @@ void report_update(pid_t master) {
 
     const bool is_due = now >= due_at || census.listed_at != reported_listing ||
                         outcomes_need_report(&reported, now - reported_at) ||
-                        (tally_needs_report() && now - reported_at >= MIN_PAUSE_MS);
+                        (sender_tally_needs_report() && now - reported_at >= MIN_PAUSE_MS);
     if (segment.handle == NULL || !is_due) {
         return;
     }
