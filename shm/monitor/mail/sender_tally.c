@@ -27,8 +27,8 @@ enum {
 struct tally {
     struct cached cached;
     char sender[SLOTSHARE_SENDER_MAX + 1]; /* normalized */
-    bool is_paused;                        /* at the last report */
-    int64_t paused_at;                     /* the last report that has found it paused; 0: none */
+    bool is_paused;                        /* as far as is known */
+    int64_t paused_at;                     /* when it was last found paused; 0: never */
     int64_t sending_until;
     int64_t quarter; /* the number of the latest one; its counts are at this modulo QUARTERS */
     uint32_t count[QUARTERS][FATES];
@@ -138,6 +138,15 @@ static void excuse_all_evidence(struct tally *tally, int64_t now_s) {
         count[FATE_DEFERRED] = count[FATE_HELD] = count[FATE_HELD_NO_DOMAIN] = 0;
     }
     tally->paused_at = now_s;
+}
+
+void sender_tally_note_paused(const char *sender, int64_t now_s) {
+    struct tally *tally = find_or_add_tally(sender, now_s);
+
+    if (tally != NULL) {
+        tally->is_paused = true;
+        excuse_all_evidence(tally, now_s);
+    }
 }
 
 /* ---- the report ---- */

@@ -42,6 +42,10 @@ enum fate sender_tally_fate_of_reply(const char *reply);
  * each such delivery before each sender_tally_report(), because a receiver can hang. */
 void sender_tally_note_sending(const char *sender, int64_t now_s);
 
+/** Note that a pause of this very sender holds its mail. The reports then follow that pause to its
+ * end. By themselves, they look only at senders with unknown recipients. */
+void sender_tally_note_paused(const char *sender, int64_t now_s);
+
 /** Has a recipient bounced since the last report, or is a sender near the alarm? Then report within
  * a few seconds. */
 bool sender_tally_needs_report(void);

@@ -143,6 +143,19 @@ TEST(forwarded_mail_and_a_repeated_typo_are_rejected_but_no_evidence) {
     assert_int_equal(sender_figures_bounced(&figures), 200);
 }
 
+TEST(mail_that_a_pause_has_held_raises_no_alarm_after_it) {
+    struct sender_mail mail = begin("eve"); /* paused before its first bounce */
+    sender_tally_note_paused(mail.sender, now_s);
+    now_s += MINUTE_S;
+    mail.age_s = 2 * (int64_t)MINUTE_S;
+    bounce(&mail, FATE_NO_MAILBOX, 100);
+    assert_false(has_alarm(&mail));
+
+    mail.age_s = 1;
+    bounce(&mail, FATE_NO_MAILBOX, 20);
+    assert_true(has_alarm(&mail));
+}
+
 TEST(a_hundred_thousand_senders_displace_no_spammer) {
     const struct sender_mail mail = begin("eve");
     bounce(&mail, FATE_NO_MAILBOX, 25);

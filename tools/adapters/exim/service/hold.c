@@ -11,8 +11,10 @@
  * local transport could bounce them, answer them, or pass them to a filter that resubmits them
  * under another name.
  */
+#include "base/time_units.h"
 #include "conf/base/sender.h"
 #include "include/private/pauses.h"
+#include "shm/monitor/mail/sender_tally.h"
 #include "tools/adapters/exim/service/dead_domain.h"
 #include "tools/adapters/exim/service/delivery.h"
 #include "tools/adapters/exim/service/queue_runs.h"
@@ -102,6 +104,8 @@ static bool hold_if_paused(struct service *service, struct client *client, struc
         return false;
     }
 
+    sender_tally_note_paused(identity_split(request->to.binding).sender,
+                             service_clock() / MS_PER_S);
     client_append(client, "no paused");
     if (part->hold != HOLD_PAUSED_SENDER || part->held_until <= service_clock()) {
         part_postpone_for_lack_of_slot(request);

@@ -111,7 +111,7 @@ static int count_for_sender(struct service *service, const struct request *reque
         return result;
     }
 
-    /* A message that has reached a host has a booking of its own. */
+    /* A message that has reached a host must not wait for the room that it has booked itself. */
     const int64_t most =
         request->to.host != NULL ? request->due : recipients_beside_bookings(request, &limits);
     for (; *counted < most; ++*counted) {
@@ -126,10 +126,8 @@ static int count_for_sender(struct service *service, const struct request *reque
     return SLOTSHARE_OK;
 }
 
-/* A pause of a receiver is not meant, so this leaves out the domain and the host. */
-static bool sender_is_paused(struct service *service, const struct request *request) {
-    const struct slotshare_connection from = {.binding = request->to.binding};
-    return slotshare_private_pause_ms(service->segment.handle, &from) > 0;
+static bool sender_is_paused(struct service *service, const char *sender) {
+    return slotshare_private_sender_pause_ms(service->segment.handle, sender) > 0;
 }
 
 /* Answer "counted N", with as many of the due recipients as had room; or "paused SENDER", with the
@@ -145,8 +143,9 @@ static void answer_count(struct service *service, struct client *client) {
     }
 
     (void)request_follow_new_pause(service, request);
-    if (sender_is_paused(service, request)) {
-        client_append(client, "paused %s\n", identity_split(request->to.binding).sender);
+    const struct identity identity = identity_split(request->to.binding);
+    if (sender_is_paused(service, identity.sender)) {
+        client_append(client, "paused %s\n", identity.sender);
         return;
     }
 
@@ -178,7 +177,7 @@ static void answer_tally(struct service *service, struct client *client) {
         for (unsigned i = 0; i < count_recipients(request); i++) {
             sender_tally_note_bounce(&mail, empty_if_null(request->recipient), fate, now_s);
         }
-    } else if (fate != FATE_HELD || !sender_is_paused(service, request)) {
+    } else if (fate != FATE_HELD || !sender_is_paused(service, mail.sender)) {
         sender_tally_note(&mail, fate, count_recipients(request), now_s);
     }
     client_append(client, "ok\n");
@@ -188,6 +187,11 @@ void answer_haraka(struct service *service, struct client *client) {
     const struct request *request = &client->request;
     service->server = "Haraka";
     (void)service_ensure_segment_open(service);
+
+    const struct identity identity = identity_split(request->to.binding);
+    if (sender_is_paused(service, identity.sender)) {
+        sender_tally_note_paused(identity.sender, service_clock() / 1000);
+    }
 
     if (request->fate != FATES) {
         answer_tally(service, client);

@@ -51,7 +51,9 @@ void tally_note_held(struct job *job, const struct route *route) {
     const struct slotshare_connection names = route_connection_names(route);
     const bool has_no_domain = job->request.verb == VERB_BOUNCE && !job_has_found_receiver(job);
 
-    if (!job->goes_to_filter && slotshare_private_pause_ms(segment.handle, &names) == 0) {
+    if (segment_sender_is_paused(job->sender)) {
+        sender_tally_note_paused(job->sender, now / MS_PER_S);
+    } else if (!job->goes_to_filter && slotshare_private_pause_ms(segment.handle, &names) == 0) {
         settle(job, has_no_domain ? FATE_HELD_NO_DOMAIN : FATE_HELD, job->unsettled);
     }
     job->unsettled = 0;
