@@ -37,6 +37,14 @@ static const char *unquote(const char *address, char buffer[ADDRESS_BYTES]) {
     return buffer;
 }
 
+enum { SRS_TAG_BYTES = sizeof "SRS0" - 1 };
+
+bool address_is_srs(const char *address) {
+    return (strncasecmp(address, "SRS0", SRS_TAG_BYTES) == 0 ||
+            strncasecmp(address, "SRS1", SRS_TAG_BYTES) == 0) &&
+           strspn(address + SRS_TAG_BYTES, "=+-") > 0;
+}
+
 /* A forwarder that uses the Sender Rewriting Scheme (SRS) wraps the original sender in an address
  * of its own. That has one of these forms, in which the first separator can also be '+' or '-':
  *
@@ -45,19 +53,14 @@ static const char *unquote(const char *address, char buffer[ADDRESS_BYTES]) {
  *
  * @return the address from DOMAIN on; NULL: it is no SRS address */
 static const char *find_original_in_srs(const char *address) {
-    enum { TAG_BYTES = sizeof "SRS0" - 1 };
-    const bool is_srs0 = strncasecmp(address, "SRS0", TAG_BYTES) == 0;
-    if (!is_srs0 && strncasecmp(address, "SRS1", TAG_BYTES) != 0) {
-        return NULL;
-    }
-    if (strspn(address + TAG_BYTES, "=+-") == 0) {
+    if (!address_is_srs(address)) {
         return NULL;
     }
 
     /* Skip the fields before the domain. None is empty, so "==" is one separator. */
     enum { SRS0_FIELDS = 2, SRS1_FIELDS = 4 };
-    const int fields = is_srs0 ? SRS0_FIELDS : SRS1_FIELDS;
-    const char *separator = address + TAG_BYTES;
+    const int fields = address[SRS_TAG_BYTES - 1] == '0' ? SRS0_FIELDS : SRS1_FIELDS;
+    const char *separator = address + SRS_TAG_BYTES;
     for (int field = 0; field < fields && separator != NULL; field++) {
         if (separator[1] == '\0') {
             return NULL;
@@ -151,6 +154,7 @@ void address_name(const char *address, char out[SLOTSHARE_SENDER_MAX + 1]) {
     char name[ADDRESS_BYTES];
     char respelled[SPELLING_BYTES];
 
-    format_name(unquote(address, unquoted), SRS_ANY, /* is_forwarded = */ false, /* reads_batv = */ true, name);
+    format_name(unquote(address, unquoted), SRS_ANY, /* is_forwarded = */ false,
+                /* reads_batv = */ true, name);
     sender_normalize(spelling_of_sender(name, SPELLING_ASCII, respelled), out);
 }

@@ -2,7 +2,7 @@
 /* Turn Exim's events into the fates of recipients: see fates.h. */
 #include "tools/adapters/exim/service/fates.h"
 
-#include <strings.h>
+#include <string.h>
 
 #include "base/time_units.h"
 #include "conf/base/address_name.h"
@@ -28,21 +28,13 @@ static void note_bounce(const struct request *request, enum fate fate) {
                              service_clock() / MS_PER_S);
 }
 
-static bool is_srs_address(const char *address) {
-    const size_t length = strlen("SRS0");
-    if (strncasecmp(address, "SRS0", length) != 0 && strncasecmp(address, "SRS1", length) != 0) {
-        return false;
-    }
-    return address[length] != '\0' && strchr("=+-", address[length]) != NULL;
-}
-
 /* A hacked login or web site could write an address of SRS, too. So that excuses only mail without
  * a login or a local user, which a forwarder has relayed. */
 void fates_note_origin(struct part *part, const struct facts *facts) {
     const char *author = empty_if_null(facts->request.sender);
     const char *from = empty_if_null(facts->request.from);
     const bool is_automatic_reply = from[0] == '\0' && strncmp(author, "uid:", strlen("uid:")) == 0;
-    const bool is_from_forwarder = sender_is_address(author) && is_srs_address(from);
+    const bool is_from_forwarder = sender_is_address(author) && address_is_srs(from);
 
     part->is_automatic |= facts->is_forwarded || is_automatic_reply || is_from_forwarder;
 }
