@@ -12,7 +12,10 @@
 #include "conf/base/hash.h"
 #include "conf/parse/deleted_users.h"
 
-enum { FORMAT_VERSION = 1 }; /* the file's epoch */
+enum {
+    FORMAT_VERSION = 1, /* the file's epoch */
+    RETRY_MS = 60000,   /* after a write has failed */
+};
 
 static void log_failure(struct daemon *daemon, const char *error) {
     log_event(daemon->log, LOG_LEVEL_WARNING, "user_numbers_not_kept", "reason", error, NULL);
@@ -21,11 +24,13 @@ static void log_failure(struct daemon *daemon, const char *error) {
 void daemon_users_store(struct daemon *daemon) {
     struct user_store *store = &daemon->users;
     char error[PROBLEM_PART_MAX];
-    if (!daemon->serving || control_rules_generation(daemon->control) == store->generation) {
+    const bool must_retry = store->retry_at != 0 && daemon->now >= store->retry_at;
+    if (control_rules_generation(daemon->control) == store->generation && !must_retry) {
         return;
     }
 
     store->generation = control_rules_generation(daemon->control);
+    store->retry_at = daemon->now + RETRY_MS;
     const struct ruleset rules = control_rules(daemon->control);
     char *text = ruleset_user_numbers(&rules);
     if (text == NULL) {
@@ -43,6 +48,7 @@ void daemon_users_store(struct daemon *daemon) {
 
     if (result == 0) {
         store->hash = *text != '\0' ? hash : 0;
+        store->retry_at = 0;
     } else {
         log_failure(daemon, error);
     }

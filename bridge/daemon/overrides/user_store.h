@@ -3,8 +3,7 @@
 /** Keep over a boot the numbers of the users that limits and pauses name (deleted_users.h). */
 #include "bridge/daemon/internal.h"
 
-/** Write them to their state file if they have changed. Does nothing unless the bridge is serving.
- */
+/** Write them to their state file if they have changed. The bridge must be serving. */
 void daemon_users_store(struct daemon *daemon);
 
 /** Add the stored numbers to a member's configurations, before its segment is opened. */
