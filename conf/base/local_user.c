@@ -5,6 +5,7 @@
 #include <stdint.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <unistd.h>
 
 #include "conf/base/name.h"
 #include "conf/base/passwd_file.h"
@@ -95,4 +96,19 @@ void local_user_add_name(char sender[SLOTSHARE_SENDER_MAX + 1]) {
     if (strcasecmp(named, normalized) == 0) {
         memcpy(sender, normalized, sizeof normalized);
     }
+}
+
+bool local_user_is_self(const char *sender) {
+    char self[SLOTSHARE_SENDER_MAX + 1];
+    char number[SLOTSHARE_SENDER_MAX + 1];
+    if (!sender_is_local_user(sender) || geteuid() == 0) {
+        return false;
+    }
+
+    (void)snprintf(self, sizeof self, USER_PREFIX "%u", (unsigned)geteuid());
+    if (local_user_number(sender, number)) {
+        return strcmp(number, self) == 0;
+    }
+    local_user_add_name(self);
+    return strcmp(sender_forms(self).counted, sender) == 0;
 }

@@ -50,5 +50,9 @@ bool sender_is_listed_as(const char *sender, const char *listed);
  * @return false: the sender has no number */
 bool local_user_number(const char *sender, char *out);
 
+/** Return whether a sender, in any of its forms, is the user of this process, unless that is root.
+ */
+bool local_user_is_self(const char *sender);
+
 /** If a normalized sender is "uid:NUMBER", append the name of that user, if it has one. */
 void local_user_add_name(char sender[SLOTSHARE_SENDER_MAX + 1]);

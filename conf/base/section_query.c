@@ -121,6 +121,8 @@ uint32_t section_sort_unique_selectors(struct conf_selector *list, uint32_t coun
     for (uint32_t i = 0; i < count; i++) {
         if (kept == 0 || section_compare_selectors(&list[kept - 1], &list[i]) != 0) {
             list[kept++] = list[i];
+        } else if (!list[i].is_alias) {
+            list[kept - 1].is_alias = false;
         }
     }
     return kept;

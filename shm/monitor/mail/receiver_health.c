@@ -14,7 +14,6 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <unistd.h>
 
 #include "base/macros.h"
 #include "conf/base/local_user.h"
@@ -186,10 +185,7 @@ static bool stays_on_this_host(const char *host, const struct delivery_result *a
 /* `slotshare notify` runs as the same user as the holders. The failure of a notice must not raise
  * an alarm, which would cause the next one. */
 static bool is_notice(const struct delivery_result *attempt) {
-    char number[SLOTSHARE_SENDER_MAX + 1];
-
-    return attempt->sender != NULL && local_user_number(attempt->sender, number) &&
-           geteuid() != 0 && strtoul(number + strlen(USER_PREFIX), NULL, 10) == geteuid();
+    return attempt->sender != NULL && local_user_is_self(attempt->sender);
 }
 
 void receiver_health_note(slotshare *handle, const struct delivery_result *result, int64_t now_s) {

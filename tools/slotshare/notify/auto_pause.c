@@ -74,20 +74,10 @@ static bool limit_pauses_at(const struct conf *conf, const struct suspect *suspe
     return false;
 }
 
-/* ---- the two alarms. Each function returns whether its evidence calls for a pause ---- */
+/* ---- floods ---- */
 
-static bool judge_rejected(const struct round *round, const struct suspect *suspect, char *reason,
-                           size_t size) {
-    const json_t *figures =
-        field_find_by_name(json_object_get(round->snapshot->mail, "senders"), suspect->name);
-
-    (void)snprintf(reason, size,
-                   "within an hour, %" PRId64 " recipients were unknown, and %" PRId64 " accepted",
-                   field_number(figures, "unknown"), field_number(figures, "accepted"));
-    return field_is_true(figures, "mostly_unknown");
-}
-
-/* Without a row, as where no queue is reported, the age of the flood is unknown. */
+/* Return whether a flood calls for a pause. Without a row, as where no queue is reported, its age
+ * is unknown. */
 static bool judge_flood(const struct round *round, const struct problem *alarm,
                         const json_t *remembered, char *reason, size_t size) {
     const json_t *row =
@@ -105,8 +95,6 @@ static bool judge_flood(const struct round *round, const struct problem *alarm,
     }
     return paused_at == 0 || (queued > 0 && began_at > paused_at);
 }
-
-/* ---- what is remembered of floods ---- */
 
 static void set_time(json_t *object, const char *key, int64_t time) {
     (void)json_object_set_new(object, key, json_integer(time));
@@ -147,8 +135,8 @@ static bool calls_for_pause(const struct round *round, const struct problem *ala
     struct name_parts row;
 
     if (strcmp(alarm->kind, PROBLEM_REJECTED) == 0) {
-        return limit_pauses_at(round->conf, suspect, CONF_ALARM_REJECTED, /* section = */ NULL) &&
-               judge_rejected(round, suspect, reason, size);
+        (void)snprintf(reason, size, "%.*s", (int)size - 1, alarm->cost);
+        return limit_pauses_at(round->conf, suspect, CONF_ALARM_REJECTED, /* section = */ NULL);
     }
     if (strcmp(alarm->kind, PROBLEM_FLOOD) != 0 || !name_split_counter(alarm->about, &row)) {
         return false;

@@ -12,12 +12,10 @@
  * `is_mine` says that this host has mailed it, and so mails its end. The speaker of that moment may
  * have been down, and know nothing of it.
  */
-#include <pwd.h>
 #include <string.h>
-#include <unistd.h>
 
 #include "base/time_units.h"
-#include "conf/base/sender.h"
+#include "conf/base/local_user.h"
 #include "shm/monitor/senders/title.h"
 #include "shm/util/json_fields.h"
 #include "tools/slotshare/notify/round.h"
@@ -32,12 +30,7 @@ enum {
 
 /* Notices are ordinary mail of this process's user, so they can pile up under its limit. */
 static bool is_about_notices(const struct problem *problem) {
-    const struct sender_name sender = sender_of_counter(problem->about);
-    const struct passwd *self = getpwuid(geteuid());
-
-    return self != NULL && self->pw_uid != 0 &&
-           strncmp(sender.text, USER_PREFIX, strlen(USER_PREFIX)) == 0 &&
-           strcmp(sender.text + strlen(USER_PREFIX), self->pw_name) == 0;
+    return local_user_is_self(sender_of_counter(problem->about).text);
 }
 
 static bool is_worth_a_mail(const struct round *round, const struct problem *problem) {
