@@ -7,8 +7,8 @@
  *   no mail, and a *row* of queued mail for each limit. Mail is *stuck* if it does not leave
  *   although its limits have room.
  * - The *table* of mail, which adds up the rows of all hosts (mail/table.h). Only those sums show
- *   that a sender floods the queue, that most of its recipients do not exist, or that a backlog
- * will bounce before its turn.
+ *   that a sender floods the queue, that most of its recipients do not exist, or that a
+ *   backlog will bounce before its turn.
  */
 #include "shm/monitor/health/mail_problems.h"
 

@@ -169,9 +169,9 @@ bool expiry_is_last_attempt(const char *queue_id, int64_t lives_since, bool is_o
  * But the rest of its lifetime must outlast the pause until the next attempt. */
 int64_t expiry_age_of_paused_mail_s(bool has_null_sender) {
     enum {
-        LONGEST_BACKOFF_S = 4000,
-        LEAST_REST_S = 6 * HOUR_S
-    }; /* the first is Postfix's default */
+        LONGEST_BACKOFF_S = 4000, /* Postfix's default */
+        LEAST_REST_S = 6 * HOUR_S,
+    };
     const int64_t lifetime_s = has_null_sender ? lifetimes_of_bounces_s() : lifetimes_of_mail_s();
 
     return MIN(LONGEST_BACKOFF_S, lifetime_s - LEAST_REST_S);
