@@ -118,7 +118,8 @@ class Haraka(test_socket_quotas.ServiceCase):
         self.assertRegex(self.plugin.ask("take sender=b host=other.example"), "^ok")
 
         held = [0, 0, 0, 0, 0, 0, 1, 0]
-        wanted = {"a": ([7, 1, 1, 1, 1, 2, 3, 4], True), "b": (held, True), "c": (held, False)}
+        wanted = {"a": ([7, 1, 1, 1, 1, 2, 3, 4], True), "b": (held, True), "c": (held, False),
+                  "paused": ([0] * 8, False)}  # its pause is followed, and its mail counts nothing
         eventually("the report has it", lambda: reported() == wanted)
 
 

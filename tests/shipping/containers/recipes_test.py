@@ -130,7 +130,9 @@ class Images(unittest.TestCase):
         limit = "[global]\nconnections = 2\n"
         cluster = "[cluster]\ntls = off\nreplicate = outbound_domains\nmember a = tcp://127.0.0.1:1\n[node]\nname = a\n"
         self.assertIn("slotshare-bridge --config", self.start_container(limit)[1])
-        self.assertEqual(self.start_container(cluster + limit), (0, "slotshare postfix on\npostfix start-fg\n"))
+        status, calls = self.start_container(cluster + limit)
+        self.assertEqual((status, sorted(calls.splitlines())),  # the notifier starts in the background
+                         (0, ["postfix start-fg", "slotshare notify --every 15", "slotshare postfix on"]))
 
     def test_a_missing_directory_of_segments_is_created_first(self):
         self.assertRegex(self.start_container("[global]\nconnections = 2\n", "missing")[1], r"\Ainstall -d -m 2770 .*/missing\n")
