@@ -193,10 +193,12 @@ static int explain_limit(struct question *question, const struct ruleset_match *
             out->in_use = (int)in_use;
 
             /* The bridge extends its checkpoint for a large message only when one asks for it. So
-             * do not wait for the checkpoint before that has happened. */
+             * until then, it waits no longer than a single event. That still waits if the bridge
+             * stores nothing. */
             if (out->retry_ms == RATE_STORING_MS && facts->events > 1 &&
                 rate_waiting_message_size(counter) < facts->events) {
-                out->retry_ms = 0;
+                out->retry_ms = rate_preview_wait_ms(segment, index, cap, match->seconds,
+                                                     /* count = */ 1, clock_boot(), &in_use);
             }
 
             const uint64_t claim_ms = delay_behind_large_message_ms(segment, index, facts->events);

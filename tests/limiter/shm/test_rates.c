@@ -397,6 +397,33 @@ PLACE_TEST(a_bridge_of_a_single_host_stores_starts, NULL) {
     assert_room(handle, "h", 20);
 }
 
+/* Otherwise a mail server would offer its recipients again and again, and count no rejection. */
+PLACE_TEST(a_large_message_waits_while_the_bridge_stores_nothing, NULL) {
+    struct control *control = NULL;
+    const struct slotshare_connection connection = to_host("h");
+    struct slotshare_explanation why;
+    clock_offset = 0;
+    slotshare *handle = open_new(place, "[host \"h\"]\n" RECIPIENTS "200/3600\n");
+    assert_int_equal(begin(handle, "h"), SLOTSHARE_FULL);
+    assert_int_equal(control_take_bridge_lock(&control, "slotshare", place->directory, place->error,
+                                              sizeof place->error),
+                     SLOTSHARE_OK);
+    assert_int_equal(
+        control_open_single_host(control, place->config, NULL, place->error, sizeof place->error),
+        SLOTSHARE_OK);
+    control_note_checkpoint_written(control, control_now(), 100);
+
+    allow(control, 1);
+    assert_int_equal(slotshare_explain_for(handle, &connection, 10, &why), SLOTSHARE_OK);
+    assert_true(why.would_admit);
+
+    assert_room(handle, "h", 1);
+    assert_int_equal(slotshare_explain_for(handle, &connection, 10, &why), SLOTSHARE_OK);
+    assert_false(why.would_admit);
+    assert_non_null(strstr(why.reason, "must first save the count"));
+    bridge_close(control);
+}
+
 PLACE_TEST(other_limits_refuse_without_a_start, NULL) {
     slotshare *handle = open_with(place, "[host \"h\"]\n" MAX "1\n" STARTS "5/3600\n"
                                          "[limit \"all\"]\n" STARTS "7/3600\n"
