@@ -10,6 +10,7 @@ void sender_figures_add(struct sender_figures *sum, const struct sender_figures 
     for (size_t i = 0; i < FATES; i++) {
         sum->count[i] += more->count[i];
     }
+    sum->under_way += more->under_way;
     sum->is_sending |= more->is_sending;
 }
 
@@ -29,10 +30,11 @@ static double share_of(int64_t part, int64_t whole) {
 bool sender_figures_mostly_unknown(const struct sender_figures *figures) {
     const int64_t *count = figures->count;
 
-    /* Greylisting can reject the unknown mailboxes at once, and defer the others. A deferred
-     * recipient comes again, so the sum of both would count it twice. */
+    /* Greylisting can reject the unknown mailboxes at once, and defer the others. One
+     * receiver can reject while another hangs. A deferred recipient comes again, so the sum of
+     * both would count it twice. */
     const int64_t settled = count[FATE_ACCEPTED] + count[FATE_NO_MAILBOX] + count[FATE_REJECTED];
-    const int64_t answered = MAX(settled, count[FATE_DEFERRED]);
+    const int64_t answered = MAX(settled, count[FATE_DEFERRED] + figures->under_way);
     const double mailboxes = share_of(count[FATE_NO_MAILBOX], answered);
 
     const int64_t without_domain = count[FATE_NO_DOMAIN] + count[FATE_HELD_NO_DOMAIN];

@@ -26,7 +26,7 @@ enum fate {
     FATE_NO_DOMAIN,      /**< bounced: the DNS has no mail server for its domain */
     FATE_REJECTED,       /**< bounced for another reason, such as a full mailbox or a blocklist */
     FATE_EXCUSED,        /**< bounced, and does not exist, but is no evidence (sender_tally.h) */
-    FATE_DEFERRED,       /**< its receiver has deferred it, or cannot be reached */
+    FATE_DEFERRED,       /**< its receiver has deferred it, cannot be reached, or is paused */
     FATE_HELD,           /**< its domain exists, and a limit has deferred it */
     FATE_HELD_NO_DOMAIN, /**< its domain does not exist, and a limit has deferred the bounce */
     FATES
@@ -37,7 +37,8 @@ enum { UNKNOWN_RECIPIENTS_MIN = 20 }; /**< fewer are too small a sample */
 struct sender_figures {
     char name[SLOTSHARE_SENDER_MAX + 1]; /**< as limits count it, such as "uid:web1" */
     int64_t count[FATES];
-    bool is_sending; /**< some of its mail is on the way to a receiver */
+    int64_t under_way; /**< recipients that are connected, or wait for a receiver's limit */
+    bool is_sending;   /**< there are such recipients, or were a moment ago */
 };
 
 /** Add the figures of another host or mail server. */

@@ -30,7 +30,8 @@ struct tally {
     bool is_paused;                        /* as far as is known */
     int64_t paused_at;                     /* when it was last found paused; 0: never */
     int64_t sending_until;
-    int64_t quarter; /* the number of the latest one; its counts are at this modulo QUARTERS */
+    int64_t under_way; /* noted since the last report */
+    int64_t quarter;   /* the number of the latest one; its counts are at this modulo QUARTERS */
     uint32_t count[QUARTERS][FATES];
 };
 
@@ -120,10 +121,11 @@ enum fate sender_tally_fate_of_reply(const char *reply) {
     return mail_reply_knows_no_mailbox(reply) ? FATE_NO_MAILBOX : FATE_REJECTED;
 }
 
-void sender_tally_note_sending(const char *sender, int64_t now_s) {
+void sender_tally_note_sending(const char *sender, unsigned recipients, int64_t now_s) {
     struct tally *tally = find_or_add_tally(sender, now_s);
 
     if (tally != NULL) {
+        tally->under_way += recipients;
         tally->sending_until = now_s + SENDING_S;
     }
 }
@@ -152,7 +154,8 @@ void sender_tally_note_paused(const char *sender, int64_t now_s) {
 /* ---- the report ---- */
 
 static struct sender_figures add_up_quarters(const struct tally *tally, int64_t now_s) {
-    struct sender_figures figures = {.is_sending = now_s < tally->sending_until};
+    struct sender_figures figures = {.under_way = tally->under_way,
+                                     .is_sending = now_s < tally->sending_until};
 
     for (size_t i = 0; i < QUARTERS; i++) {
         for (size_t fate = 0; fate < FATES; fate++) {
@@ -172,7 +175,7 @@ static int64_t weight_of_tally(const struct tally *tally, int64_t now_s) {
         sender_figures_unknown(&figures) + (tally->is_paused ? UNKNOWN_RECIPIENTS_MIN : 0);
 
     return PER_UNKNOWN * unknown + sender_figures_bounced(&figures) + figures.count[FATE_ACCEPTED] +
-           figures.count[FATE_DEFERRED] + figures.count[FATE_HELD];
+           figures.count[FATE_DEFERRED] + figures.count[FATE_HELD] + figures.under_way;
 }
 
 struct weighed {
@@ -231,7 +234,10 @@ void sender_tally_report(slotshare *handle, struct mail_report *report, int64_t 
     needs_report = false;
     report->tallies_senders = true;
     report->omits_senders = count > MAIL_REPORT_SENDERS;
-    for (size_t i = 0; i < count && i < MAIL_REPORT_SENDERS; i++) {
-        report_sender(handle, report, ranking[i].tally, now_s);
+    for (size_t i = 0; i < count; i++) {
+        if (i < MAIL_REPORT_SENDERS) {
+            report_sender(handle, report, ranking[i].tally, now_s);
+        }
+        ranking[i].tally->under_way = 0;
     }
 }

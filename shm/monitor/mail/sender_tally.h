@@ -24,7 +24,7 @@ struct sender_mail {
 };
 
 /** Count the end of an attempt for some recipients. Leave out the way to a content filter, and mail
- * that a pause holds.
+ * that its sender's pause holds.
  * @param fate  FATE_ACCEPTED, FATE_DEFERRED, FATE_HELD or FATE_HELD_NO_DOMAIN */
 void sender_tally_note(const struct sender_mail *mail, enum fate fate, unsigned recipients,
                        int64_t now_s);
@@ -40,7 +40,7 @@ enum fate sender_tally_fate_of_reply(const char *reply);
 
 /** Note that a delivery of this sender is connected, or waits for a receiver's limit. Call this for
  * each such delivery before each sender_tally_report(), because a receiver can hang. */
-void sender_tally_note_sending(const char *sender, int64_t now_s);
+void sender_tally_note_sending(const char *sender, unsigned recipients, int64_t now_s);
 
 /** Note that a pause of this very sender holds its mail. The reports then follow that pause to its
  * end. By themselves, they look only at senders with unknown recipients. */

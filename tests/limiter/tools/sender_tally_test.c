@@ -84,6 +84,15 @@ TEST(a_receiver_that_blocks_or_greylists_leaves_a_newsletter_alone) {
     assert_false(has_alarm(&mail));
 }
 
+TEST(recipients_that_are_under_way_count_for_their_sender) {
+    const struct sender_mail mail = begin("news"); /* one receiver rejects, and the other hangs */
+    bounce(&mail, FATE_NO_MAILBOX, 20);
+    sender_tally_note_sending(mail.sender, 90, now_s);
+    sender_tally_note_sending(mail.sender, 90, now_s);
+    assert_false(has_alarm(&mail));
+    assert_true(has_alarm(&mail)); /* the next report has none */
+}
+
 TEST(greylisting_hides_no_spammer) {
     const struct sender_mail mail = begin("eve");
     sender_tally_note(&mail, FATE_DEFERRED, 100, now_s);
@@ -96,7 +105,7 @@ TEST(dead_domains_that_overtake_the_other_mail_raise_no_alarm) {
     struct sender_mail mail = begin("news"); /* its receiver hangs */
     bounce(&mail, FATE_NO_DOMAIN, 100);
     now_s += MINUTE_S;
-    sender_tally_note_sending(mail.sender, now_s);
+    sender_tally_note_sending(mail.sender, 1, now_s);
     assert_false(has_alarm(&mail));
 
     mail = begin("news"); /* its receiver is down, and the mail server has stopped trying */

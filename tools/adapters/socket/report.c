@@ -134,12 +134,15 @@ static void add_sender_tally(struct service *service, struct mail_report *report
         const char *identity =
             line->last_identity[0] != '\0' ? line->last_identity : line->identity;
         if (!lease_is_over(lease)) {
-            sender_tally_note_sending(identity_split(identity).sender, now_s);
+            const unsigned offered = MAX(line->offer.recipients, (unsigned)line->exim.recipients);
+            sender_tally_note_sending(identity_split(identity).sender,
+                                      MAX(offered, lease->booking.recipients), now_s);
         }
     }
     for (const struct client *client = service->clients; client != NULL; client = client->next) {
         if (waits_only_for_receiver(service, client)) {
-            sender_tally_note_sending(identity_split(client->request.to.binding).sender, now_s);
+            sender_tally_note_sending(identity_split(client->request.to.binding).sender,
+                                      count_recipients(&client->request), now_s);
         }
     }
     sender_tally_report(service->segment.handle, report, now_s);

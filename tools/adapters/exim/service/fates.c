@@ -42,9 +42,8 @@ void fates_note_origin(struct part *part, const struct facts *facts) {
 void fates_note_held(struct service *service, const struct request *request, enum fate fate,
                      unsigned recipients) {
     const struct slotshare_connection to = names_for_limits(service, request);
-    if (slotshare_private_pause_ms(service->segment.handle, &to) == 0) {
-        note_recipients(request, fate, recipients);
-    }
+    const bool is_paused = slotshare_private_pause_ms(service->segment.handle, &to) > 0;
+    note_recipients(request, is_paused ? FATE_DEFERRED : fate, recipients);
 }
 
 void fates_note_dead_domain(const struct request *request) {

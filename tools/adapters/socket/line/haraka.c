@@ -47,6 +47,7 @@ static void answer_offer(struct service *service, struct client *client) {
     if (result == SLOTSHARE_OK) {
         receipt_open(&line_lease_of(lease)->offer.receipt, handle);
         line_lease_of(lease)->offer.is_counted = true;
+        line_lease_of(lease)->offer.recipients = count_recipients(&client->request);
         booking_omit_sender_quotas(&lease->booking);
         client_append(client, "ok\n");
         return;

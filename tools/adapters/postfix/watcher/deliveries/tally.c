@@ -53,8 +53,10 @@ void tally_note_held(struct job *job, const struct route *route) {
 
     if (segment_sender_is_paused(job->sender)) {
         sender_tally_note_paused(job->sender, now / MS_PER_S);
-    } else if (!job->goes_to_filter && slotshare_private_pause_ms(segment.handle, &names) == 0) {
-        settle(job, has_no_domain ? FATE_HELD_NO_DOMAIN : FATE_HELD, job->unsettled);
+    } else if (!job->goes_to_filter && !job_sender_is_paused(job)) {
+        const enum fate held = has_no_domain ? FATE_HELD_NO_DOMAIN : FATE_HELD;
+        const bool is_paused = slotshare_private_pause_ms(segment.handle, &names) > 0;
+        settle(job, is_paused ? FATE_DEFERRED : held, job->unsettled);
     }
     job->unsettled = 0;
 }

@@ -160,7 +160,7 @@ static void add_senders(struct mail_report *report) {
     const struct job *job;
     TAILQ_FOREACH(job, &jobs, link) {
         if (job_has_found_receiver(job) && job->state != JOB_REFUSED) {
-            sender_tally_note_sending(job->sender, now / MS_PER_S);
+            sender_tally_note_sending(job->sender, job->unsettled, now / MS_PER_S);
         }
     }
     sender_tally_report(segment.handle, report, now / MS_PER_S);
