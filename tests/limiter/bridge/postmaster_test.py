@@ -132,6 +132,17 @@ class Pauses(Case):
         self.assertEqual(self.node.ask("resume", "--from", "eve@shop.example")[0], 0)
         self.assertEqual(self.pauses(), ["--from uid:4242"])
 
+    def test_one_resume_also_ends_the_automatic_pause(self):
+        self.begin(EACH + "pause_when = rejected\n" + NOTIFY)
+        with report(self.node, senders=[fates("eve@shop.example", 30, 170)]):
+            self.assertIn("PAUSED", self.one_mail().get_content())
+        self.no_mail()  # the end of the alarm would read like an all-clear
+
+        self.assertEqual(self.node.ask("pause", "--from", "eve@shop.example")[0], 0)
+        self.assertEqual(len(self.pauses()), 2)
+        self.assertEqual(self.node.ask("resume", "--from", "eve@shop.example")[0], 0)
+        self.assertEqual(self.pauses(), [])
+
     def test_nobody_is_paused_without_the_option(self):
         self.begin(EACH + NOTIFY)
         with report(self.node, flood("eve"), senders=[fates("eve", 30, 170)]):

@@ -59,6 +59,13 @@ static bool is_paused(const struct round *round, const struct suspect *suspect) 
     return slotshare_private_sender_pause_ms(round->snapshot->handle, suspect->with_uid) > 0;
 }
 
+bool auto_pause_has_ended_alarm(const struct round *round, const char *kind, const char *about) {
+    struct suspect suspect;
+
+    return (strcmp(kind, PROBLEM_REJECTED) == 0 || strcmp(kind, PROBLEM_FLOOD) == 0) &&
+           suspect_init(&suspect, sender_of_counter(about).text) && is_paused(round, &suspect);
+}
+
 /* Does a limit of this sender name the alarm? One that is only observed refuses no mail, so it
  * pauses none. @param section  the name that the [limit] must have; NULL: any */
 static bool limit_pauses_at(const struct conf *conf, const struct suspect *suspect,

@@ -3,14 +3,16 @@
  * Find out what the postmaster has not been told. `told` has an entry for each problem, low quota
  * and automatic pause that some host has mailed:
  *
- *     {"down mta2 ": {"kind": "down", "level": 1, "what": "mta2 is down", "is_mine": true}}
+ *     {"down mta2 ": {"kind": "down", "about": "", "level": 1, "what": "mta2 is down",
+ *                     "is_mine": true}}
  *
  *     the entry      the round has the problem        it lacks it
  *     is missing     begins, if it is confirmed
  *     exists         begins again, if it is worse     ends, if the round before lacked it, too
  *
  * `is_mine` says that this host has mailed it, and so mails its end. The speaker of that moment may
- * have been down, and know nothing of it.
+ * have been down, and know nothing of it. The end of a paused sender's alarm would read like an
+ * all-clear, and is not mailed.
  */
 #include <string.h>
 
@@ -77,8 +79,9 @@ static void note_present(const struct round *round, const json_t *told,
     }
 
     /* clang-format off */
-    (void)json_object_set_new(out->told, key, json_pack("{s:s, s:i, s:s, s:b}",
+    (void)json_object_set_new(out->told, key, json_pack("{s:s, s:s, s:i, s:s, s:b}",
         "kind", problem->kind,
+        "about", problem->about,
         "level", is_worse || known == NULL ? (int)problem->level : (int)field_number(known, "level"),
         "what", problem->what,
         "is_mine", tells || field_is_true(known, "is_mine")));
@@ -116,7 +119,8 @@ static void note_absent(const struct round *round, const char *key, json_t *entr
         (void)json_object_set_new(kept, "missed_at",
                                   json_integer(missed_at != 0 ? missed_at : round->now));
         (void)json_object_set_new(out->told, key, kept);
-    } else if (field_is_true(entry, "is_mine") && field_number(entry, "level") > PROBLEM_NOTE) {
+    } else if (field_is_true(entry, "is_mine") && field_number(entry, "level") > PROBLEM_NOTE &&
+               !auto_pause_has_ended_alarm(round, kind, field_text(entry, "about"))) {
         (void)json_array_append(out->ended, entry);
     }
 }

@@ -42,6 +42,9 @@ static inline bool round_confirms(const struct round *round, const struct proble
  * @return whether any was paused */
 bool auto_pause_run(const struct round *round, json_t *floods);
 
+/** Is this problem an alarm about a login or a local user that is paused now? */
+bool auto_pause_has_ended_alarm(const struct round *round, const char *kind, const char *about);
+
 /* ---- news.c ---- */
 
 struct news {
