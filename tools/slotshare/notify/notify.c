@@ -301,12 +301,21 @@ static bool hold_lock(struct notifier *self) {
     return self->report >= 0;
 }
 
+/* A round reads every counter. With very many, rounds become rarer, so that they cost about 0.5% of
+ * a core. The bound keeps a pause within two minutes of its alarm. */
 _Noreturn static void run_service(struct notifier *self) {
+    enum { REST_PER_WORK = 200, STRETCH_MAX = 3 };
+    const int64_t every_ms = self->settings->every_ms;
+
     for (;;) {
+        const clock_t began = clock();
         if (hold_lock(self)) {
             make_round(self);
         }
-        (void)poll(NULL, 0, (int)self->settings->every_ms);
+
+        const int64_t work_ms = (int64_t)(clock() - began) * MS_PER_S / CLOCKS_PER_SEC;
+        const int64_t rest_ms = MIN(REST_PER_WORK * work_ms, STRETCH_MAX * every_ms);
+        (void)poll(NULL, 0, (int)MAX(every_ms, rest_ms));
     }
 }
 
