@@ -114,6 +114,11 @@ class Case(unittest.TestCase):
 
 
 class Pauses(Case):
+    def end_of_alarms(self):
+        """A real holder ends a paused sender's alarm. That of a removed report lasts a moment, and would pause again."""
+        wait_for("the end of the alarms", lambda: not self.kinds())
+        self.rounds(2)
+
     def test_only_a_login_or_user_under_that_limit_is_paused(self):
         self.begin(EACH + "pause_when = rejected\n" + NOTIFY)
         hacked = [fates(name, 30, 170) for name in ("eve@shop.example", "uid:4242", "from:boss@shop.example", "exempt")]
@@ -129,6 +134,7 @@ class Pauses(Case):
             self.assertIn("results  in the last hour, 180 recipients were accepted, and 20 rejected; at least 20 of those do not exist\n",
                           self.node.ask("sender", "news")[1])
 
+        self.end_of_alarms()
         self.assertEqual(self.node.ask("resume", "--from", "eve@shop.example")[0], 0)
         self.assertEqual(self.pauses(), ["--from uid:4242"])
 
@@ -136,6 +142,7 @@ class Pauses(Case):
         self.begin(EACH + "pause_when = rejected\n" + NOTIFY)
         with report(self.node, senders=[fates("eve@shop.example", 30, 170)]):
             self.assertIn("PAUSED", self.one_mail().get_content())
+        self.end_of_alarms()
         self.no_mail()  # the end of the alarm would read like an all-clear
 
         self.assertEqual(self.node.ask("pause", "--from", "eve@shop.example")[0], 0)
@@ -279,12 +286,13 @@ class InACluster(Case):
                 for node in self.nodes:
                     wait_for("the pause", lambda node=node: self.pauses(node) == ["--from login:eve"])
                 self.assertRegex(self.one_mail()["Subject"], "^slotshare on mta1: PAUSED: --from login:eve")
-            mail = self.one_mail()
-            self.assertRegex(mail["Subject"], "ended: sender eve on mta2, mta3 sends mostly to addresses that do not exist$")
-            self.assertRegex(mail.get_content(), "Unchanged:\\s+note +PAUSED: --from login:eve")
+            wait_for("the end of the alarm", lambda: not self.kinds(first))
+            self.no_mail()
 
         self.end_service(first)
-        self.assertRegex(self.one_mail()["Subject"], "^slotshare on mta2: WARNING: mta1: slotshare notify does not run$")
+        mail = self.one_mail()
+        self.assertRegex(mail["Subject"], "^slotshare on mta2: WARNING: mta1: slotshare notify does not run$")
+        self.assertRegex(mail.get_content(), "Unchanged:\\s+note +PAUSED: --from login:eve")
         self.serve(first)
         self.assertRegex(self.one_mail()["Subject"], "^slotshare on mta2: ended: mta1: slotshare notify does not run$")
 
