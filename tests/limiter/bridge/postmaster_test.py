@@ -209,7 +209,8 @@ class Notices(Case):
         self.assertRegex(self.one_mail()["Subject"], r"\.ini is not loaded$")
 
     def test_a_quota_runs_low(self):
-        self.begin(EACH.replace("200/h", "10/day") + '[limit "relay"]\nmessage_rate = 10/day\n[limit "hour"]\nmessage_rate = 10/h\n' + NOTIFY)
+        others = '[limit "relay"]\nmessage_rate = 10/day\n[limit "hour"]\nmessage_rate = 10/h\n'
+        self.begin(EACH.replace("200/h", "10/day") + others + NOTIFY)
 
         def send(count):
             for _ in range(count):

@@ -404,7 +404,8 @@ PLACE_TEST(a_large_message_waits_while_the_bridge_stores_nothing, NULL) {
     struct slotshare_explanation why;
     clock_offset = 0;
     slotshare *handle = open_new(place, "[host \"h\"]\n" RECIPIENTS "200/3600\n");
-    assert_int_equal(begin(handle, "h"), SLOTSHARE_FULL);
+    assert_int_equal(slotshare_count(handle, &connection, 1, SLOTSHARE_COUNT_MESSAGE, NULL),
+                     SLOTSHARE_FULL);
     assert_int_equal(control_take_bridge_lock(&control, "slotshare", place->directory, place->error,
                                               sizeof place->error),
                      SLOTSHARE_OK);
@@ -417,7 +418,8 @@ PLACE_TEST(a_large_message_waits_while_the_bridge_stores_nothing, NULL) {
     assert_int_equal(slotshare_explain_for(handle, &connection, 10, &why), SLOTSHARE_OK);
     assert_true(why.would_admit);
 
-    assert_room(handle, "h", 1);
+    assert_int_equal(slotshare_count(handle, &connection, 1, SLOTSHARE_COUNT_MESSAGE, NULL),
+                     SLOTSHARE_OK);
     assert_int_equal(slotshare_explain_for(handle, &connection, 10, &why), SLOTSHARE_OK);
     assert_false(why.would_admit);
     assert_non_null(strstr(why.reason, "must first save the count"));
