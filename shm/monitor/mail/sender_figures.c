@@ -2,16 +2,14 @@
 /* Judge the recipients of a sender: see sender_figures.h. */
 #include "shm/monitor/mail/sender_figures.h"
 
-#include <math.h>
-
 #include "base/macros.h"
 
 void sender_figures_add(struct sender_figures *sum, const struct sender_figures *more) {
     for (size_t i = 0; i < FATES; i++) {
         sum->count[i] += more->count[i];
     }
-    sum->under_way += more->under_way;
-    sum->is_sending |= more->is_sending;
+    sum->waiting += more->waiting;
+    sum->room = MAX(sum->room, more->room);
 }
 
 int64_t sender_figures_unknown(const struct sender_figures *figures) {
@@ -23,25 +21,26 @@ int64_t sender_figures_bounced(const struct sender_figures *figures) {
            figures->count[FATE_EXCUSED];
 }
 
+int64_t sender_figures_settled(const struct sender_figures *figures) {
+    return figures->count[FATE_ACCEPTED] + sender_figures_bounced(figures);
+}
+
 static double share_of(int64_t part, int64_t whole) {
     return whole > 0 ? (double)part / (double)whole : 0;
 }
 
 bool sender_figures_mostly_unknown(const struct sender_figures *figures) {
     const int64_t *count = figures->count;
+    const int64_t answered = count[FATE_ACCEPTED] + count[FATE_NO_MAILBOX] + count[FATE_REJECTED];
+    const int64_t waiting = MAX(figures->waiting - count[FATE_HELD_NO_DOMAIN], 0);
 
-    /* Greylisting can reject the unknown mailboxes at once, and defer the others. One
-     * receiver can reject while another hangs. A deferred recipient comes again, so the sum of
-     * both would count it twice. */
-    const int64_t settled = count[FATE_ACCEPTED] + count[FATE_NO_MAILBOX] + count[FATE_REJECTED];
-    const int64_t answered = MAX(settled, count[FATE_DEFERRED] + figures->under_way);
-    const double mailboxes = share_of(count[FATE_NO_MAILBOX], answered);
+    /* Greylisting can reject the unknown mailboxes at once, and defer all others. A deferred
+     * recipient also waits, or has come again, so a sum would count it twice. */
+    const int64_t sample = MAX(answered + MIN(waiting, figures->room), count[FATE_DEFERRED]);
+    const double mailboxes = share_of(count[FATE_NO_MAILBOX], sample);
 
     const int64_t without_domain = count[FATE_NO_DOMAIN] + count[FATE_HELD_NO_DOMAIN];
-    double domains = share_of(without_domain, without_domain + answered + count[FATE_HELD]);
-    if (figures->is_sending || count[FATE_DEFERRED] > 0) {
-        domains = fmin(domains, mailboxes);
-    }
+    const double domains = share_of(without_domain, without_domain + answered + waiting);
 
     return sender_figures_unknown(figures) >= UNKNOWN_RECIPIENTS_MIN &&
            domains + (1 - domains) * mailboxes > 0.5;

@@ -18,25 +18,21 @@
 #include "shm/monitor/mail/limits.h"
 #include "shm/util/cache.h"
 
-enum {
-    QUARTERS = 4,
-    QUARTER_S = HOUR_S / QUARTERS,
-    SENDING_S = 15, /* a sender counts as sending for so long after a receiver's answer */
-};
+enum { QUARTERS = 4, QUARTER_S = HOUR_S / QUARTERS };
+_Static_assert(SENDER_TALLY_LASTS_S == HOUR_S - QUARTER_S, "the oldest quarter goes as a whole");
 
 struct tally {
     struct cached cached;
     char sender[SLOTSHARE_SENDER_MAX + 1]; /* normalized */
     bool is_paused;                        /* as far as is known */
     int64_t paused_at;                     /* when it was last found paused; 0: never */
-    int64_t sending_until;
-    int64_t under_way; /* noted since the last report */
-    int64_t quarter;   /* the number of the latest one; its counts are at this modulo QUARTERS */
+    int64_t waiting;                       /* as it was set */
+    int64_t quarter; /* the number of the latest one; its counts are at this modulo QUARTERS */
     uint32_t count[QUARTERS][FATES];
 };
 
 static struct tally tallies[16384];
-static struct cached unknown_recipients[32768]; /* by sender and address */
+static struct cached unknown_recipients[32768], held_recipients[32768]; /* by sender and address */
 static bool needs_report;
 
 /* ---- counting ---- */
@@ -70,22 +66,21 @@ static struct tally *find_or_add_tally(const char *sender, int64_t now_s) {
     return tally;
 }
 
-static void add_to_tally(struct tally *tally, enum fate fate, unsigned recipients, int64_t now_s) {
+static void add_to_tally(struct tally *tally, enum fate fate, unsigned recipients) {
     tally->count[tally->quarter % QUARTERS][fate] += recipients;
-    if (fate == FATE_ACCEPTED || fate == FATE_REJECTED) {
-        tally->sending_until = now_s + SENDING_S;
-    }
 }
 
 static bool is_excused(const struct tally *tally, const struct sender_mail *mail, int64_t now_s) {
     return mail->is_automatic || (tally->paused_at != 0 && now_s - mail->age_s <= tally->paused_at);
 }
 
-/* Remember an unknown recipient. @return whether the sender has had it within the hour */
-static bool is_repeated(const struct tally *tally, const char *recipient, int64_t now_s) {
-    const uint64_t key = tally->cached.key + 2 * limits_hash_name(recipient);
-    struct cached *known = CACHE_PLACE(unknown_recipients, key);
+static uint64_t key_of_recipient(const struct tally *tally, const char *recipient) {
+    return tally->cached.key + 2 * limits_hash_name(recipient);
+}
 
+/* Remember a recipient in its place of a cache. @return whether it was there within the hour */
+static bool is_repeated(const struct tally *tally, struct cached *known, uint64_t key,
+                        int64_t now_s) {
     if (known->key == key && now_s - known->used_at < HOUR_S && known->used_at > tally->paused_at) {
         return true;
     }
@@ -98,7 +93,7 @@ void sender_tally_note(const struct sender_mail *mail, enum fate fate, unsigned 
     struct tally *tally = find_or_add_tally(mail->sender, now_s);
 
     if (tally != NULL && (fate == FATE_ACCEPTED || !is_excused(tally, mail, now_s))) {
-        add_to_tally(tally, fate, recipients, now_s);
+        add_to_tally(tally, fate, recipients);
     }
 }
 
@@ -109,11 +104,13 @@ void sender_tally_note_bounce(const struct sender_mail *mail, const char *recipi
         return;
     }
 
+    const uint64_t key = key_of_recipient(tally, recipient);
     if (fate != FATE_REJECTED &&
-        (is_excused(tally, mail, now_s) || is_repeated(tally, recipient, now_s))) {
+        (is_excused(tally, mail, now_s) ||
+         is_repeated(tally, CACHE_PLACE(unknown_recipients, key), key, now_s))) {
         fate = FATE_EXCUSED;
     }
-    add_to_tally(tally, fate, /* recipients = */ 1, now_s);
+    add_to_tally(tally, fate, /* recipients = */ 1);
     needs_report = true;
 }
 
@@ -121,12 +118,24 @@ enum fate sender_tally_fate_of_reply(const char *reply) {
     return mail_reply_knows_no_mailbox(reply) ? FATE_NO_MAILBOX : FATE_REJECTED;
 }
 
-void sender_tally_note_sending(const char *sender, unsigned recipients, int64_t now_s) {
+void sender_tally_note_held_bounce(const struct sender_mail *mail, const char *first,
+                                   unsigned recipients, int64_t now_s) {
+    struct tally *tally = find_or_add_tally(mail->sender, now_s);
+    if (tally == NULL || is_excused(tally, mail, now_s)) {
+        return;
+    }
+
+    const uint64_t key = key_of_recipient(tally, first);
+    if (!is_repeated(tally, CACHE_PLACE(held_recipients, key), key, now_s)) {
+        add_to_tally(tally, FATE_HELD_NO_DOMAIN, recipients);
+    }
+}
+
+void sender_tally_set_waiting(const char *sender, int64_t recipients, int64_t now_s) {
     struct tally *tally = find_or_add_tally(sender, now_s);
 
     if (tally != NULL) {
-        tally->under_way += recipients;
-        tally->sending_until = now_s + SENDING_S;
+        tally->waiting = recipients;
     }
 }
 
@@ -137,7 +146,7 @@ static void excuse_all_evidence(struct tally *tally, int64_t now_s) {
         uint32_t *count = tally->count[i];
         count[FATE_EXCUSED] += count[FATE_NO_MAILBOX] + count[FATE_NO_DOMAIN];
         count[FATE_NO_MAILBOX] = count[FATE_NO_DOMAIN] = 0;
-        count[FATE_DEFERRED] = count[FATE_HELD] = count[FATE_HELD_NO_DOMAIN] = 0;
+        count[FATE_DEFERRED] = count[FATE_TRIED] = count[FATE_HELD_NO_DOMAIN] = 0;
     }
     tally->paused_at = now_s;
 }
@@ -153,29 +162,32 @@ void sender_tally_note_paused(const char *sender, int64_t now_s) {
 
 /* ---- the report ---- */
 
-static struct sender_figures add_up_quarters(const struct tally *tally, int64_t now_s) {
-    struct sender_figures figures = {.under_way = tally->under_way,
-                                     .is_sending = now_s < tally->sending_until};
+static struct sender_figures add_up_quarters(const struct tally *tally) {
+    struct sender_figures figures = {.name = ""};
 
     for (size_t i = 0; i < QUARTERS; i++) {
         for (size_t fate = 0; fate < FATES; fate++) {
             figures.count[fate] += tally->count[i][fate];
         }
     }
+
+    const int64_t unsettled = figures.count[FATE_TRIED] - sender_figures_settled(&figures);
+    figures.waiting = MAX(tally->waiting, unsettled);
     return figures;
 }
 
 /* A sender's unknown recipients on one host must meet its accepted ones on the others. So much mail
  * gives a place in the report, too. A paused sender keeps its place, so that its pause is followed.
+ * Mail to local mailboxes is tried, and never settled, so a few waiting recipients weigh nothing.
  */
-static int64_t weight_of_tally(const struct tally *tally, int64_t now_s) {
+static int64_t weight_of_tally(const struct tally *tally) {
     enum { PER_UNKNOWN = 16 };
-    const struct sender_figures figures = add_up_quarters(tally, now_s);
+    const struct sender_figures figures = add_up_quarters(tally);
     const int64_t unknown =
         sender_figures_unknown(&figures) + (tally->is_paused ? UNKNOWN_RECIPIENTS_MIN : 0);
 
-    return PER_UNKNOWN * unknown + sender_figures_bounced(&figures) + figures.count[FATE_ACCEPTED] +
-           figures.count[FATE_DEFERRED] + figures.count[FATE_HELD] + figures.under_way;
+    return PER_UNKNOWN * unknown + sender_figures_settled(&figures) + figures.count[FATE_DEFERRED] +
+           figures.waiting / UNKNOWN_RECIPIENTS_MIN;
 }
 
 struct weighed {
@@ -190,16 +202,32 @@ static int compare_heaviest_first(const void *one, const void *other) {
     return (a->weight < b->weight) - (a->weight > b->weight);
 }
 
+static int64_t room_in_own_limits(slotshare *handle, const char *identity) {
+    struct slotshare_connection anywhere = {
+        .binding = identity, .domain = "any.invalid", .host = "any.invalid"};
+    struct slotshare_explanation why;
+    struct limits_view limits;
+    int64_t room = WAITING_COUNTED_MAX;
+
+    (void)limits_read(handle, &anywhere, /* recipients = */ 1, &why, &limits);
+    for (const struct bound *bound = limits.bound; bound < limits.bound + limits.count; bound++) {
+        if (bound_is_by_sender(bound) && bound_counts_messages(bound) && !bound_is_pace(bound)) {
+            room = MIN(room, bound->limit - MAX(bound->cluster_in_use, bound->in_use));
+        }
+    }
+    return MAX(room, 0);
+}
+
 static void report_sender(slotshare *handle, struct mail_report *report, struct tally *tally,
                           int64_t now_s) {
-    struct sender_figures figures = add_up_quarters(tally, now_s);
+    struct sender_figures figures = add_up_quarters(tally);
     if (tally->is_paused || sender_figures_unknown(&figures) > 0) {
         tally->cached.used_at = now_s;
         tally->is_paused = slotshare_private_sender_pause_ms(handle, tally->sender) > 0;
     }
     if (tally->is_paused) {
         excuse_all_evidence(tally, now_s);
-        figures = add_up_quarters(tally, now_s);
+        figures = add_up_quarters(tally);
     }
 
     /* The other hosts can have the rest of the evidence. */
@@ -207,6 +235,9 @@ static void report_sender(slotshare *handle, struct mail_report *report, struct 
 
     char identity[SLOTSHARE_BINDING_MAX + 1];
     (void)slotshare_with_sender(identity, /* binding = */ NULL, tally->sender);
+    if (figures.waiting > 0) {
+        figures.room = room_in_own_limits(handle, identity);
+    }
     memcpy(figures.name, sender_forms(identity_split(identity).sender).counted,
            sizeof figures.name);
     report->sender[report->senders++] = figures;
@@ -226,7 +257,7 @@ void sender_tally_report(slotshare *handle, struct mail_report *report, int64_t 
         }
 
         drop_old_quarters(tally, now_s);
-        ranking[count] = (struct weighed){.tally = tally, .weight = weight_of_tally(tally, now_s)};
+        ranking[count] = (struct weighed){.tally = tally, .weight = weight_of_tally(tally)};
         count += ranking[count].weight > 0 ? 1 : 0;
     }
     qsort(ranking, count, sizeof *ranking, compare_heaviest_first);
@@ -234,10 +265,7 @@ void sender_tally_report(slotshare *handle, struct mail_report *report, int64_t 
     needs_report = false;
     report->tallies_senders = true;
     report->omits_senders = count > MAIL_REPORT_SENDERS;
-    for (size_t i = 0; i < count; i++) {
-        if (i < MAIL_REPORT_SENDERS) {
-            report_sender(handle, report, ranking[i].tally, now_s);
-        }
-        ranking[i].tally->under_way = 0;
+    for (size_t i = 0; i < count && i < MAIL_REPORT_SENDERS; i++) {
+        report_sender(handle, report, ranking[i].tally, now_s);
     }
 }

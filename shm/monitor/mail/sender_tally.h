@@ -11,9 +11,15 @@
  * - the sender has had the same one within the hour, as with a mistyped address in a web form;
  * - its message was queued before the end of a pause of that sender. The operator has judged that
  *   mail, so it must not raise the alarm again after `slotshare resume`.
+ *
+ * A holder tells what waits in one of two ways. If it lists the queue, it sets the number.
+ * Otherwise it notes FATE_TRIED, and what is not settled of that waits.
  */
 #include "shm/monitor/mail/report.h"
 #include "shm/monitor/mail/sender_figures.h"
+
+/** A count lasts at least so long. So FATE_TRIED is noted again for a recipient only after it. */
+enum { SENDER_TALLY_LASTS_S = 45 * 60 };
 
 /** One message. */
 struct sender_mail {
@@ -25,7 +31,7 @@ struct sender_mail {
 
 /** Count the end of an attempt for some recipients. Leave out the way to a content filter, and mail
  * that its sender's pause holds.
- * @param fate  FATE_ACCEPTED, FATE_DEFERRED, FATE_HELD or FATE_HELD_NO_DOMAIN */
+ * @param fate  FATE_ACCEPTED, FATE_DEFERRED or FATE_TRIED */
 void sender_tally_note(const struct sender_mail *mail, enum fate fate, unsigned recipients,
                        int64_t now_s);
 
@@ -38,9 +44,13 @@ void sender_tally_note_bounce(const struct sender_mail *mail, const char *recipi
 /** Return FATE_NO_MAILBOX or FATE_REJECTED for a receiver's reply, which begins with its code. */
 enum fate sender_tally_fate_of_reply(const char *reply);
 
-/** Note that a delivery of this sender is connected, or waits for a receiver's limit. Call this for
- * each such delivery before each sender_tally_report(), because a receiver can hang. */
-void sender_tally_note_sending(const char *sender, unsigned recipients, int64_t now_s);
+/** Count recipients in a dead domain whose bounce a limit defers. Further attempts count nothing.
+ * @param first  the first of them, as `recipient` above */
+void sender_tally_note_held_bounce(const struct sender_mail *mail, const char *first,
+                                   unsigned recipients, int64_t now_s);
+
+/** Set how many recipients of a sender are in the queue. */
+void sender_tally_set_waiting(const char *sender, int64_t recipients, int64_t now_s);
 
 /** Note that a pause of this very sender holds its mail. The reports then follow that pause to its
  * end. By themselves, they look only at senders with unknown recipients. */

@@ -19,10 +19,6 @@ static int compare_by_name(const void *one, const void *other) {
                   ((const struct merged_sender *)other)->figures.name);
 }
 
-static int64_t settled_recipients(const struct sender_figures *figures) {
-    return figures->count[FATE_ACCEPTED] + sender_figures_bounced(figures);
-}
-
 /* Alarms come first, and then the senders with the most mail. */
 static int compare_by_urgency(const void *one, const void *other) {
     const struct sender_figures *a = &((const struct merged_sender *)one)->figures;
@@ -31,8 +27,8 @@ static int compare_by_urgency(const void *one, const void *other) {
     if (sender_figures_mostly_unknown(a) != sender_figures_mostly_unknown(b)) {
         return sender_figures_mostly_unknown(a) ? -1 : 1;
     }
-    if (settled_recipients(a) != settled_recipients(b)) {
-        return settled_recipients(a) > settled_recipients(b) ? -1 : 1;
+    if (sender_figures_settled(a) != sender_figures_settled(b)) {
+        return sender_figures_settled(a) > sender_figures_settled(b) ? -1 : 1;
     }
     return strcmp(a->name, b->name);
 }

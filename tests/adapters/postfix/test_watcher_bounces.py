@@ -16,7 +16,7 @@ from kit.watcher_case import MX, WatcherCase, refusal
 import test_watcher
 import test_watcher_outcomes
 
-FATES = "accepted", "no mailbox", "no domain", "rejected", "excused", "deferred", "held", "held without domain"
+FATES = "accepted", "no mailbox", "no domain", "rejected", "excused", "deferred", "tried", "held without domain"
 QUOTA = '[limit "ann"]\nsenders = ann\nrecipient_rate = 6/d\nmessage_rate = 4/d\n'
 DEAD, REJECTED = "bounce gone.example 0:gone.example", f"bounce a.example 0:{MX}"
 UNKNOWN = "550 5.1.1 no such user"
@@ -93,12 +93,13 @@ class BounceTest(WatcherCase):
         self.tell(self.job(), "bounced 6 sender other", "done served")
         self.expect_fates("ann", {"accepted": 2, "no mailbox": 1, "no domain": 1, "rejected": 2, "excused": 2, "deferred": 1})
 
-    def test_the_tally_has_what_a_limit_holds(self):
+    def test_the_tally_has_a_held_bounce_once(self):
         self.begin()
         self.assertEqual(self.call(SLOTSHARE, "override", "set", "0", "--sender", "ann", "--for", "1d")[0], 0)
-        self.assertEqual(self.answer(self.job(2), DEAD), "d")
+        self.assertEqual([self.answer(self.job(2), DEAD) for _ in range(2)], ["d", "d"])
         self.assertEqual(self.answer(self.job(3), f"connect 1 127.0.0.1 {self.port} a.example 10:{MX}"), "d")
-        self.expect_fates("ann", {"held": 3, "held without domain": 2})
+        self.tell(self.job(), "bounced 1 sender other", "done served")
+        self.expect_fates("ann", {"held without domain": 2, "rejected": 1})
 
     def test_only_the_pause_of_its_sender_keeps_mail_young_and_holds_notices(self):
         self.begin()

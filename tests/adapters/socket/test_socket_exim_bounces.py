@@ -29,7 +29,7 @@ recipient_rate = 50/1h
 [host "shut.example"]
 connections = 0
 """
-FATES = "accepted", "no_mailbox", "no_domain", "rejected", "excused", "deferred", "held", "held_no_domain"
+FATES = "accepted", "no_mailbox", "no_domain", "rejected", "excused", "deferred", "tried", "held_no_domain"
 UNKNOWN = "data=SMTP error from remote mail server after {}: 550 5.1.1 user unknown"
 WAITS = r'^no the domain dead.example does not exist, and the bounce waits for \[limit "\w+"\]$'
 
@@ -128,6 +128,11 @@ class BouncesTest(Case):
             for event in "msg:rcpt:host:defer", "msg:rcpt:defer", "msg:host:defer", "msg:defer":
                 ask(event)
             ask("routed", "host=shut.example wait=0")
+        for _ in range(2):
+            with self.delivery("bob") as ask:
+                self.assertEqual([ask("address"), ask("address")], ["ok", "ok"])
+            self.messages -= 1  # the same message again
+        self.messages += 1
         self.bounces("few", 4)
 
         for sender, common in (("alias", "from=a@b.example forwarded"), ("uid:64000", "from="), ("blank", "from="),
@@ -137,7 +142,7 @@ class BouncesTest(Case):
 
         eventually("the report has the last sender", lambda: "cheat" in self.tally())
         self.assertEqual(self.tally(), {
-            "bob": {"accepted": 1, "no_mailbox": 1, "rejected": 1, "deferred": 2, "held": 1}, "few": {"no_domain": 3, "held_no_domain": 1},
+            "bob": {"accepted": 1, "no_mailbox": 1, "rejected": 1, "deferred": 2, "tried": 2}, "few": {"no_domain": 3, "held_no_domain": 1},
             "alias": {"excused": 1}, "uid:64000": {"excused": 1}, "from:srs0@b.example": {"excused": 1},
             "blank": {"no_domain": 1}, "cheat": {"no_domain": 1}})
 

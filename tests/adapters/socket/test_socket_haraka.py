@@ -106,20 +106,18 @@ class Haraka(test_socket_quotas.ServiceCase):
     def test_the_report_has_the_tally(self):
         def reported():
             with contextlib.suppress(IndexError, KeyError, ValueError), open(glob.glob(self.path("*.report-*"))[0], "rb") as file:
-                return {one["name"]: (one["fates"], one.get("sending", False)) for one in json.load(file)["senders"]}
+                return {one["name"]: (one["fates"], one.get("waiting", 0)) for one in json.load(file)["senders"]}
 
         self.assertEqual(self.call(SLOTSHARE, "pause", "--from", "paused")[0], 0)
         for words in ("sender=a fate=accepted recipients=7", "sender=a fate=rejected recipient=1 reply=550 5.1.1 no such user",
                       "sender=a fate=rejected recipient=2 reply=554 5.7.1 blocked", "sender=a fate=no_domain recipient=3",
                       "sender=a fate=no_domain recipient=4 automatic", "sender=a fate=deferred recipients=2",
-                      "sender=a fate=held recipients=3", "sender=a fate=held_no_domain recipients=4",
-                      "sender=paused fate=held", "sender=b fate=held", "sender=c fate=held"):
+                      "sender=a fate=tried recipients=14", *["sender=a fate=held_no_domain recipients=4 recipient=5"] * 2,
+                      "sender=paused fate=tried recipients=30", "sender=b fate=tried recipients=30"):
             self.assertEqual(self.plugin.ask(f"haraka {words}"), "ok")
-        self.assertRegex(self.plugin.ask("take sender=b host=other.example"), "^ok")
 
-        held = [0, 0, 0, 0, 0, 0, 1, 0]
-        wanted = {"a": ([7, 1, 1, 1, 1, 2, 3, 4], True), "b": (held, True), "c": (held, False),
-                  "paused": ([0] * 8, False)}  # its pause is followed, and its mail counts nothing
+        wanted = {"a": ([7, 1, 1, 1, 1, 2, 14, 4], 3), "b": ([0, 0, 0, 0, 0, 0, 30, 0], 30),
+                  "paused": ([0] * 8, 0)}  # its pause is followed, and its mail counts nothing
         eventually("the report has it", lambda: reported() == wanted)
 
 

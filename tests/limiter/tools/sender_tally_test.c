@@ -15,6 +15,7 @@ static int64_t now_s;
 /* Begin after all earlier counts have expired. */
 static struct sender_mail begin(const char *sender) {
     now_s += DAY_S;
+    sender_tally_set_waiting(sender, 0, now_s);
     return (struct sender_mail){.sender = sender};
 }
 
@@ -84,13 +85,38 @@ TEST(a_receiver_that_blocks_or_greylists_leaves_a_newsletter_alone) {
     assert_false(has_alarm(&mail));
 }
 
-TEST(recipients_that_are_under_way_count_for_their_sender) {
-    const struct sender_mail mail = begin("news"); /* one receiver rejects, and the other hangs */
+TEST(recipients_that_wait_count_for_their_sender) {
+    struct sender_mail mail = begin("news"); /* one receiver rejects, and the other hangs */
     bounce(&mail, FATE_NO_MAILBOX, 20);
-    sender_tally_note_sending(mail.sender, 90, now_s);
-    sender_tally_note_sending(mail.sender, 90, now_s);
+    sender_tally_set_waiting(mail.sender, 180, now_s);
     assert_false(has_alarm(&mail));
-    assert_true(has_alarm(&mail)); /* the next report has none */
+    sender_tally_set_waiting(mail.sender, 0, now_s);
+    assert_true(has_alarm(&mail));
+
+    mail = begin("news");
+    sender_tally_note(&mail, FATE_TRIED, 40, now_s);
+    bounce(&mail, FATE_NO_MAILBOX, 20);
+    assert_false(has_alarm(&mail));
+    bounce(&mail, FATE_NO_MAILBOX, 1);
+    assert_true(has_alarm(&mail));
+}
+
+TEST(an_endless_queue_hides_no_spammer) {
+    const struct sender_mail mail = begin("eve");
+    sender_tally_note(&mail, FATE_TRIED, 20000, now_s);
+    bounce(&mail, FATE_NO_MAILBOX, 200);
+    assert_false(has_alarm(&mail));
+    bounce(&mail, FATE_NO_MAILBOX, 1);
+    assert_true(has_alarm(&mail));
+}
+
+TEST(a_few_deferrals_hide_no_list_of_dead_domains) {
+    const struct sender_mail mail = begin("eve");
+    sender_tally_note(&mail, FATE_TRIED, 100, now_s);
+    bounce(&mail, FATE_NO_DOMAIN, 80);
+    sender_tally_note(&mail, FATE_DEFERRED, 10, now_s);
+    sender_tally_note(&mail, FATE_ACCEPTED, 10, now_s);
+    assert_true(has_alarm(&mail));
 }
 
 TEST(greylisting_hides_no_spammer) {
@@ -101,42 +127,41 @@ TEST(greylisting_hides_no_spammer) {
     assert_true(has_alarm(&mail));
 }
 
-TEST(dead_domains_that_overtake_the_other_mail_raise_no_alarm) {
-    struct sender_mail mail = begin("news"); /* its receiver hangs */
-    bounce(&mail, FATE_NO_DOMAIN, 100);
-    now_s += MINUTE_S;
-    sender_tally_note_sending(mail.sender, 1, now_s);
-    assert_false(has_alarm(&mail));
+static bool has_alarm_at_its_limit(const struct sender_mail *mail) {
+    struct sender_figures figures = figures_of(mail->sender);
 
-    mail = begin("news"); /* its receiver is down, and the mail server has stopped trying */
-    bounce(&mail, FATE_NO_DOMAIN, 100);
-    sender_tally_note(&mail, FATE_DEFERRED, 5, now_s);
-    now_s += MINUTE_S;
-    assert_false(has_alarm(&mail));
-
-    mail = begin("news"); /* they have used most of its quota */
-    bounce(&mail, FATE_NO_DOMAIN, 150);
-    sender_tally_note(&mail, FATE_ACCEPTED, 50, now_s);
-    sender_tally_note(&mail, FATE_HELD_NO_DOMAIN, 50, now_s);
-    sender_tally_note(&mail, FATE_HELD, 1750, now_s);
-    now_s += MINUTE_S;
-    assert_false(has_alarm(&mail));
+    figures.room = 0;
+    return sender_figures_mostly_unknown(&figures);
 }
 
-TEST(mail_that_a_limit_holds_hides_no_spammer) {
+TEST(dead_domains_that_overtake_the_other_mail_raise_no_alarm) {
+    struct sender_mail mail = begin("news");
+    bounce(&mail, FATE_NO_DOMAIN, 1000);
+    sender_tally_set_waiting(mail.sender, 9000, now_s);
+    assert_false(has_alarm(&mail));
+
+    mail = begin("news"); /* they have used its quota, and the others come again and again */
+    bounce(&mail, FATE_NO_DOMAIN, 200);
+    sender_tally_set_waiting(mail.sender, 3800, now_s);
+    for (int attempt = 0; attempt < 20; attempt++) {
+        sender_tally_note_held_bounce(&mail, "first@gone.example", 200, now_s);
+    }
+    assert_false(has_alarm_at_its_limit(&mail));
+}
+
+TEST(mail_that_its_own_limit_holds_hides_no_spammer) {
     struct sender_mail mail = begin("eve");
-    bounce(&mail, FATE_NO_MAILBOX, 170);
-    sender_tally_note(&mail, FATE_ACCEPTED, 30, now_s);
-    sender_tally_note(&mail, FATE_HELD, 20000, now_s);
-    assert_true(has_alarm(&mail));
+    bounce(&mail, FATE_NO_MAILBOX, 25);
+    sender_tally_note(&mail, FATE_ACCEPTED, 5, now_s);
+    sender_tally_set_waiting(mail.sender, 20000, now_s);
+    assert_true(has_alarm_at_its_limit(&mail));
 
     mail = begin("eve");
     bounce(&mail, FATE_NO_DOMAIN, 170);
     sender_tally_note(&mail, FATE_ACCEPTED, 30, now_s);
-    sender_tally_note(&mail, FATE_HELD_NO_DOMAIN, 1700, now_s);
-    sender_tally_note(&mail, FATE_HELD, 300, now_s);
-    now_s += MINUTE_S;
-    assert_true(has_alarm(&mail));
+    sender_tally_note_held_bounce(&mail, "first@gone.example", 1700, now_s);
+    sender_tally_set_waiting(mail.sender, 2000, now_s);
+    assert_true(has_alarm_at_its_limit(&mail));
 }
 
 TEST(forwarded_mail_and_a_repeated_typo_are_rejected_but_no_evidence) {

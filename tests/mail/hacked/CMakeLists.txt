@@ -1,7 +1,7 @@
 # Other programs cannot load a sanitized library.
 if(NOT SLOTSHARE_SANITIZE)
     set(run ${slotshare_python} ${CMAKE_CURRENT_SOURCE_DIR}/run --build ${PROJECT_BINARY_DIR})
-    add_test(NAME hacked_short COMMAND ${run} postfix exim --short)
+    add_test(NAME hacked_short COMMAND ${run} postfix exim --short --jobs 4)
     slotshare_label(servers hacked_short)
     foreach(server postfix exim haraka)
         add_test(NAME hacked_${server} COMMAND ${run} ${server} --jobs 4)

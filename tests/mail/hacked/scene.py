@@ -57,7 +57,7 @@ class Scene(Trial):
         self.receiver("mx.grey.example", "grey.example", refuse=self.answer, message_s=0)
         self.receiver("mx.blocking.example", "blocking.example", refuse=self.answer)
         self.receiver("mx.ops.example", "ops.example", message_s=0)
-        self.mx("mx.sender.example", ["mta.sender.example", "victim.example", "stranger.example"])
+        self.mx("mx.sender.example", ["mta.sender.example", "victim.example", "stranger.example", "home.example"])
 
     def answer(self, recipient: str) -> str | None:
         if recipient.endswith("@grey.example") and recipient not in self.greylisted:

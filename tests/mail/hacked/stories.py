@@ -1,6 +1,5 @@
 # SPDX-License-Identifier: MIT
-"""A login and a web site are hacked, and send to a spammer's list beside honest customers. In one story only their limit stops them,
-and in the other they are paused automatically."""
+"""A login and a web site are hacked, and send to a spammer's list beside honest customers. Each story has another way to stop them."""
 
 import dataclasses
 import email
@@ -234,4 +233,52 @@ class Paused(Story):
         self.check_each_ends_once(self.hacked + self.honest)
 
 
-STORIES = {"limited": Limited, "paused": Paused}
+class Backlog(Paused):
+    """Another customer's mail fills a receiver, so a newsletter's dead addresses bounce long before its other mail is tried. The spam
+    goes to dead domains, but for a little that waits at the same receiver."""
+
+    def play(self) -> None:
+        scene, news = self.scene, self.newsletter
+        busy = scene.receiver("mx.busy.example", "busy.example", message_s=0)
+        busy.flowing.clear()
+        self.begin(f'[defaults]\nnotify = {POSTMASTER}\n[domain "busy.example"]\ncluster_max_outbound_connections = 3\n'
+                   + LIMITS.format(limit=self.LIMIT, more="pause_when = rejected"))
+        scene.start_notifiers(self.form.every_s)
+        scene.send_as(self.person, [("paula@home.example", [self.person.address("live", "busy.example")]) for _ in range(25)])
+
+        dead = [news.address("dead", domain) for n in range(22) for domain in (f"gone{n}.example", "one.example")]
+        readers = dead + [news.address("live", "busy.example") for _ in range(160)]
+        bounced = [copy for copy in scene.send_as(news, [(NEWS, readers[n::4]) for n in range(4)]) if copy[1] in dead]
+        for hacked in self.hacked:
+            waits = f"{hacked.name}@victim.example", [hacked.address("live", "busy.example") for _ in range(5)]
+            scene.send_as(hacked, [*spam(hacked, self.FIRST_WAVE, only_dead_domains=True), waits])
+        scene.until("both hacked senders are paused", lambda: {one.name for one in self.hacked} <= set.intersection(*scene.paused()),
+                    progress=lambda: 0)
+        self.watch()
+        scene.notes.append(f"{sum(to in scene.offered for _, to in bounced)} dead mailboxes of the newsletter were offered meanwhile")
+
+        busy.flowing.set()
+        for customer in self.person, news:
+            scene.until_ended(customer.sent, f"the mail of {customer.name} has arrived or bounced")
+        self.check_no_honest_customer_is_blamed()
+        self.check_each_ends_once([self.person, news])
+
+
+class Bridgeless(Story):
+    """A bridge dies while the spam begins. A quota then stops at what that bridge has stored."""
+
+    def play(self) -> None:
+        scene, limit = self.scene, self.form.limit
+        self.begin(LIMITS.format(limit=limit, more=""))
+        scene.until_ended(self.send_spam(5), "the first spam has ended")
+        scene.servers[0].bridge.kill()
+
+        self.hacked.append(Customer("trudy"))  # it has no counter yet
+        self.send_spam(2 * limit)
+        for _ in range(2):
+            self.watch()
+        for hacked in self.hacked:
+            self.check_limit(hacked, limit)
+
+
+STORIES = {"limited": Limited, "paused": Paused, "backlog": Backlog, "bridgeless": Bridgeless}

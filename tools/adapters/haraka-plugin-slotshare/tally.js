@@ -9,18 +9,21 @@ const { createHash } = require('node:crypto');
 
 const PENDING_MAX = 20000; // requests that wait for the service; further ones are dropped
 const REPLY_MAX = 400;     // characters, so that a request fits into a line
+const LASTS_MS = 45 * 60000; // SENDER_TALLY_LASTS_S
 const SRS = /^srs[01][=+-]/i;
 
 /** @typedef {{ user?: string, host?: string }} Address */
 /** @typedef {{ slotshare_login?: string, slotshare_aliased?: string[] }} Notes */
 /** @typedef {{ mail_from?: Address, notes: Notes, queue_time?: number }} Mail  A transaction, or the `todo` of a queued message. */
-/** @typedef {'accepted' | 'deferred' | 'held' | 'held_no_domain' | 'no_domain' | 'rejected'} Fate */
+/** @typedef {'accepted' | 'deferred' | 'tried' | 'held_no_domain' | 'no_domain' | 'rejected'} Fate */
 /** @typedef {{ sender: string, words: string, recipients: number }} Count */
 
 /** @type {Map<string, Count>} */
 const pending = new Map();
 /** @type {WeakMap<object, Set<string>>} for each transaction, the recipients that its client has named */
 const named = new WeakMap();
+/** @type {WeakMap<object, number>} for each queued message, when it was last noted as tried */
+const triedAt = new WeakMap();
 
 /** @param {Address} address */
 const textOf = ({ user, host }) => `${user}@${host}`.toLowerCase();
@@ -53,7 +56,7 @@ function isForwarded({ mail_from: from, notes }, recipient) {
 function detailsOf(mail, fate, recipient, reply) {
     const words = [`queued=${Math.max(Math.floor((Date.now() - (mail.queue_time ?? Date.now())) / 1000), 0)}`];
     if (isForwarded(mail, recipient)) words.push('automatic');
-    if (fate === 'no_domain' || fate === 'rejected') words.push(`recipient=${createHash('sha256').update(textOf(recipient)).digest('hex')}`);
+    if (fate !== 'deferred' && fate !== 'tried') words.push(`recipient=${createHash('sha256').update(textOf(recipient)).digest('hex')}`);
     if (reply) words.push(`reply=${reply.replace(/\s+/g, ' ').slice(0, REPLY_MAX)}`);
     return words.join(' ');
 }
@@ -70,6 +73,13 @@ function note(mail, fate, recipients, reply = '') {
         if (count) count.recipients++;
         else if (pending.size < PENDING_MAX) pending.set(key, { sender, words, recipients: 1 });
     }
+}
+
+/** @param {{ todo: Mail & { rcpt_to: Address[] } }} hmail */
+function noteAttempt(hmail) {
+    if (Date.now() - (triedAt.get(hmail) ?? 0) < LASTS_MS) return;
+    triedAt.set(hmail, Date.now());
+    note(hmail.todo, 'tried', hmail.todo.rcpt_to);
 }
 
 /** Follow the SMTP client of smtp_forward or smtp_proxy. No hook sees the replies to it.
@@ -100,4 +110,4 @@ function take() {
     return counts;
 }
 
-module.exports = { senderOf, noteNamedRecipient, noteAliases, note, followForward, take };
+module.exports = { senderOf, noteNamedRecipient, noteAliases, note, noteAttempt, followForward, take };

@@ -11,7 +11,6 @@
 #include <string.h>
 
 #include "base/macros.h"
-#include "conf/base/sender.h"
 #include "shm/monitor/mail/receiver_health.h"
 #include "shm/monitor/mail/rows.h"
 #include "shm/monitor/mail/sender_tally.h"
@@ -19,7 +18,6 @@
 #include "tools/adapters/lib/service/booking.h"
 #include "tools/adapters/lib/service/service.h"
 #include "tools/adapters/socket/base/backlog.h"
-#include "tools/adapters/socket/line/line_protocol.h"
 
 enum { PUBLISH_EVERY_MS = 2000 };
 
@@ -109,45 +107,6 @@ static void add_rows(struct mail_report *report, slotshare *handle, int64_t deli
     report->untried_stuck_s = mail_stuck_s(tried_at, delivery_at, now, now);
 }
 
-static bool waits_only_for_receiver(struct service *service, const struct client *client) {
-    struct slotshare_explanation why;
-    struct limits_view limits;
-    if (!client->waits || client->request.to.binding == NULL ||
-        read_limits_of_request(service, &client->request, &why, &limits) != SLOTSHARE_OK) {
-        return false;
-    }
-
-    for (unsigned i = 0; i < limits.count; i++) {
-        if (bound_is_by_sender(&limits.bound[i]) && !limits.bound[i].admits) {
-            return false;
-        }
-    }
-    return true;
-}
-
-/* The tally knows a sender by the name that an identity has for it, such as "uid:1000/web1". */
-static void add_sender_tally(struct service *service, struct mail_report *report) {
-    const int64_t now_s = service_clock() / 1000;
-
-    for (struct lease *lease = service->leases; lease != NULL; lease = lease->next) {
-        const struct line_lease *line = line_lease_of(lease);
-        const char *identity =
-            line->last_identity[0] != '\0' ? line->last_identity : line->identity;
-        if (!lease_is_over(lease)) {
-            const unsigned offered = MAX(line->offer.recipients, (unsigned)line->exim.recipients);
-            sender_tally_note_sending(identity_split(identity).sender,
-                                      MAX(offered, lease->booking.recipients), now_s);
-        }
-    }
-    for (const struct client *client = service->clients; client != NULL; client = client->next) {
-        if (waits_only_for_receiver(service, client)) {
-            sender_tally_note_sending(identity_split(client->request.to.binding).sender,
-                                      count_recipients(&client->request), now_s);
-        }
-    }
-    sender_tally_report(service->segment.handle, report, now_s);
-}
-
 /* Only these mail servers tell the service of each recipient's fate. */
 static bool tallies_senders(const struct service *service) {
     const char *server = empty_if_null(service->server);
@@ -182,7 +141,7 @@ static struct mail_report *build_report(struct service *service) {
         receiver_health_report(service->segment.handle, report, service_clock() / 1000);
     }
     if (tallies_senders(service)) {
-        add_sender_tally(service, report);
+        sender_tally_report(service->segment.handle, report, service_clock() / 1000);
     }
     return report;
 }

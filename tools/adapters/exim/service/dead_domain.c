@@ -76,7 +76,7 @@ static void leave_in_queue(struct service *service, struct client *client,
 
     part_postpone_for_lack_of_slot(request);
     part_of(request)->hold = HOLD_DEAD_DOMAIN;
-    fates_note_held(service, request, FATE_HELD_NO_DOMAIN, /* recipients = */ 1);
+    fates_note_held_bounce(request);
     backlog_note_message_waiting(service, request);
     queue_runs_note_deferral();
 

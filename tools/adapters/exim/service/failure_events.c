@@ -116,7 +116,7 @@ void exim_answer_failure_event(struct service *service, struct client *client,
 
     note_failed_recipients(service, client, facts, process, was_refused);
     note_failure_in_part(service, client, facts);
-    fates_note_event(service, client, facts, was_refused);
+    fates_note_event(client, facts, was_refused);
 
     /* Pass the receiver's reply to the limits, and answer. */
     if (is_partial) {

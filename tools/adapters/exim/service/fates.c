@@ -6,7 +6,6 @@
 
 #include "base/time_units.h"
 #include "conf/base/address_name.h"
-#include "include/private/pauses.h"
 #include "shm/monitor/mail/sender_tally.h"
 
 static struct sender_mail mail_of(const struct request *request, const struct identity *identity) {
@@ -39,11 +38,24 @@ void fates_note_origin(struct part *part, const struct facts *facts) {
     part->is_automatic |= facts->is_forwarded || is_automatic_reply || is_from_forwarder;
 }
 
-void fates_note_held(struct service *service, const struct request *request, enum fate fate,
-                     unsigned recipients) {
-    const struct slotshare_connection to = names_for_limits(service, request);
-    const bool is_paused = slotshare_private_pause_ms(service->segment.handle, &to) > 0;
-    note_recipients(request, is_paused ? FATE_DEFERRED : fate, recipients);
+void fates_note_tried(struct part *part, const struct request *request) {
+    const int64_t now_s = service_clock() / MS_PER_S;
+
+    if (now_s >= part->tried_until_s) {
+        part->tried_until_s = now_s + SENDER_TALLY_LASTS_S;
+        part->tried = 0;
+    }
+    if (part->tried < part->recipients) {
+        part->tried++;
+        note_recipients(request, FATE_TRIED, /* recipients = */ 1);
+    }
+}
+
+void fates_note_held_bounce(const struct request *request) {
+    const struct identity identity = identity_split(request->to.binding);
+    const struct sender_mail mail = mail_of(request, &identity);
+    sender_tally_note_held_bounce(&mail, empty_if_null(request->recipient), /* recipients = */ 1,
+                                  service_clock() / MS_PER_S);
 }
 
 void fates_note_dead_domain(const struct request *request) {
@@ -67,8 +79,7 @@ static enum fate fate_of_bounce(const struct facts *facts) {
 
 /* msg:rcpt:defer and msg:defer come only at the last host, and the second is for a whole batch.
  * If it has a 5xx reply, as to the connection, the bounces follow. */
-void fates_note_event(struct service *service, const struct client *client,
-                      const struct facts *facts, bool was_refused) {
+void fates_note_event(const struct client *client, const struct facts *facts, bool was_refused) {
     const struct request *request = &client->request;
     if (is_content_filter(facts->address)) {
         return;
@@ -80,12 +91,9 @@ void fates_note_event(struct service *service, const struct client *client,
         note_bounce(request, fate_of_bounce(facts));
     } else if (facts_have_event(facts, "msg:rcpt:defer")) {
         note_recipients(request, FATE_DEFERRED, /* recipients = */ 1);
-    } else if (facts_have_event(facts, "msg:defer") && !facts_have_rejection(facts)) {
-        const unsigned batch = (unsigned)estimate_recipients(facts, /* min_recipients = */ 1);
-        if (was_refused) {
-            fates_note_held(service, request, FATE_HELD, batch);
-        } else {
-            note_recipients(request, FATE_DEFERRED, batch);
-        }
+    } else if (facts_have_event(facts, "msg:defer") && !facts_have_rejection(facts) &&
+               !was_refused) {
+        const int64_t batch = estimate_recipients(facts, /* min_recipients = */ 1);
+        note_recipients(request, FATE_DEFERRED, (unsigned)batch);
     }
 }

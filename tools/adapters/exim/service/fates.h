@@ -12,14 +12,15 @@
 /** Note whether the sender has chosen the routed address of this request. */
 void fates_note_origin(struct part *part, const struct facts *facts);
 
+/** Exim begins with one more address of this part. */
+void fates_note_tried(struct part *part, const struct request *request);
+
 /** Note one of Exim's events msg:*.
  * @param was_refused  one of our limits has caused its failure */
-void fates_note_event(struct service *service, const struct client *client,
-                      const struct facts *facts, bool was_refused);
+void fates_note_event(const struct client *client, const struct facts *facts, bool was_refused);
 
-/** A limit has left recipients in the queue. @param fate  FATE_HELD or FATE_HELD_NO_DOMAIN */
-void fates_note_held(struct service *service, const struct request *request, enum fate fate,
-                     unsigned recipients);
+/** The domain of this request's recipient does not exist, and a limit defers the bounce. */
+void fates_note_held_bounce(const struct request *request);
 
 /** The recipient of this request bounces, because its domain does not exist. */
 void fates_note_dead_domain(const struct request *request);

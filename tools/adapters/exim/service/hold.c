@@ -17,6 +17,7 @@
 #include "shm/monitor/mail/sender_tally.h"
 #include "tools/adapters/exim/service/dead_domain.h"
 #include "tools/adapters/exim/service/delivery.h"
+#include "tools/adapters/exim/service/fates.h"
 #include "tools/adapters/exim/service/queue_runs.h"
 #include "tools/adapters/exim/service/starts.h"
 #include "tools/adapters/lib/service/receipt.h"
@@ -136,6 +137,8 @@ void exim_answer_before_routing(struct service *service, struct client *client,
     if (hold_if_paused(service, client, part)) {
         return;
     }
+
+    fates_note_tried(part, request);
     if (request->wait_ms <= 0) {
         request->wait_ms = TOKEN_WAIT_MS;
     }

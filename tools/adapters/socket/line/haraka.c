@@ -47,7 +47,6 @@ static void answer_offer(struct service *service, struct client *client) {
     if (result == SLOTSHARE_OK) {
         receipt_open(&line_lease_of(lease)->offer.receipt, handle);
         line_lease_of(lease)->offer.is_counted = true;
-        line_lease_of(lease)->offer.recipients = count_recipients(&client->request);
         booking_omit_sender_quotas(&lease->booking);
         client_append(client, "ok\n");
         return;
@@ -162,7 +161,7 @@ static void answer_count(struct service *service, struct client *client) {
 
 /* ---- the tally ---- */
 
-static void answer_tally(struct service *service, struct client *client) {
+static void answer_tally(struct client *client) {
     const struct request *request = &client->request;
     const struct identity identity = identity_split(request->to.binding);
     const struct sender_mail mail = {.sender = identity.sender,
@@ -178,7 +177,10 @@ static void answer_tally(struct service *service, struct client *client) {
         for (unsigned i = 0; i < count_recipients(request); i++) {
             sender_tally_note_bounce(&mail, empty_if_null(request->recipient), fate, now_s);
         }
-    } else if (fate != FATE_HELD || !sender_is_paused(service, mail.sender)) {
+    } else if (fate == FATE_HELD_NO_DOMAIN) {
+        sender_tally_note_held_bounce(&mail, empty_if_null(request->recipient),
+                                      count_recipients(request), now_s);
+    } else {
         sender_tally_note(&mail, fate, count_recipients(request), now_s);
     }
     client_append(client, "ok\n");
@@ -195,7 +197,7 @@ void answer_haraka(struct service *service, struct client *client) {
     }
 
     if (request->fate != FATES) {
-        answer_tally(service, client);
+        answer_tally(client);
     } else if (request->haraka_step == HARAKA_OFFER) {
         answer_offer(service, client);
     } else if (request->haraka_step == HARAKA_REFUND) {

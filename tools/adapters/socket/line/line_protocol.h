@@ -18,7 +18,6 @@ struct line_lease {
     /** What "haraka offer" has counted in the sender's quotas. */
     struct {
         bool is_counted;
-        unsigned recipients;
         struct receipt receipt;
     } offer;
     struct {

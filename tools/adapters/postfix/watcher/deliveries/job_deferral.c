@@ -75,7 +75,7 @@ void job_defer(struct job *job, const struct route *route, const char *reason) {
     }
 
     job_end_detour(job);
-    tally_note_held(job, route);
+    tally_note_held(job);
     if (is_left_to_back_off(job, route)) {
         resume_forget(job);
         backlog_add(ONLY_SUSPENDED_MAIL, job->born_at, route, &(struct equal_hosts){0},
@@ -104,7 +104,7 @@ void job_refuse_bounce(struct job *job, const struct route *route) {
     job_end_detour(job);
     backlog_add(job->queue_id, job->born_at, route, &(struct equal_hosts){0},
                 MAX(job->unsettled, 1U), /* is_aborted = */ false);
-    tally_note_held(job, route);
+    tally_note_held(job);
     job_send_verdict(job, VERDICT_DEFER, reason);
 }
 

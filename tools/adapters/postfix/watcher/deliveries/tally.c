@@ -9,10 +9,11 @@
 
 #include "base/macros.h"
 #include "base/time_units.h"
-#include "include/private/pauses.h"
 #include "shm/monitor/mail/sender_tally.h"
 #include "tools/adapters/lib/service/events.h"
 #include "tools/adapters/postfix/watcher/base/segment.h"
+#include "tools/adapters/postfix/watcher/queue/senders.h"
+#include "tools/adapters/postfix/watcher/queue/table.h"
 
 static struct sender_mail mail_of(const struct job *job) {
     return (struct sender_mail){.sender = job->sender,
@@ -29,34 +30,49 @@ static void settle(struct job *job, enum fate fate, unsigned recipients) {
     }
 }
 
+struct recipient_name {
+    char text[sizeof "ffffffffffffffff"];
+};
+
+static struct recipient_name name_recipient(uint64_t hash) {
+    struct recipient_name name;
+
+    (void)snprintf(name.text, sizeof name.text, "%" PRIx64, hash);
+    return name;
+}
+
 void tally_note_accepted(struct job *job, unsigned recipients) {
     settle(job, FATE_ACCEPTED, recipients);
 }
 
 void tally_note_bounce(struct job *job, const struct request *bounced) {
     struct sender_mail mail = mail_of(job);
-    char recipient[sizeof "ffffffffffffffff"];
     const enum fate fate = strcmp(bounced->reply, CAUSE_NO_DOMAIN) == 0
                                ? FATE_NO_DOMAIN
                                : sender_tally_fate_of_reply(bounced->reply);
 
     mail.is_automatic |= bounced->is_automatic;
-    (void)snprintf(recipient, sizeof recipient, "%" PRIx64, bounced->recipient);
-    sender_tally_note_bounce(&mail, recipient, fate, now / MS_PER_S);
+    sender_tally_note_bounce(&mail, name_recipient(bounced->recipient).text, fate, now / MS_PER_S);
+    if (fate != FATE_REJECTED && !mail.is_automatic) {
+        senders_note_unknown(job->sender, job->envelope, /* recipients = */ 1);
+    }
 
     job->unsettled -= MIN(1U, job->unsettled);
 }
 
-void tally_note_held(struct job *job, const struct route *route) {
-    const struct slotshare_connection names = route_connection_names(route);
-    const bool has_no_domain = job->request.verb == VERB_BOUNCE && !job_has_found_receiver(job);
+void tally_note_held(struct job *job) {
+    const struct sender_mail mail = mail_of(job);
+    const bool has_no_domain =
+        job->request.verb == VERB_BOUNCE && !job_has_found_receiver(job) && !job->goes_to_filter;
 
     if (segment_sender_is_paused(job->sender)) {
         sender_tally_note_paused(job->sender, now / MS_PER_S);
-    } else if (!job->goes_to_filter && !job_sender_is_paused(job)) {
-        const enum fate held = has_no_domain ? FATE_HELD_NO_DOMAIN : FATE_HELD;
-        const bool is_paused = slotshare_private_pause_ms(segment.handle, &names) > 0;
-        settle(job, is_paused ? FATE_DEFERRED : held, job->unsettled);
+    } else if (has_no_domain && !job_sender_is_paused(job)) {
+        const uint64_t part = table_key(table_key(0, job->queue_id), job->request.domain);
+        sender_tally_note_held_bounce(&mail, name_recipient(part).text, job->unsettled,
+                                      now / MS_PER_S);
+        /* These also wait themselves. */
+        senders_note_unknown(job->sender, job->envelope, 2 * job->unsettled);
     }
     job->unsettled = 0;
 }

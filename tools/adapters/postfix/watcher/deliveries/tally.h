@@ -12,8 +12,8 @@ void tally_note_accepted(struct job *job, unsigned recipients);
 /** Handle the request "bounced". */
 void tally_note_bounce(struct job *job, const struct request *bounced);
 
-/** A limit of this route defers the job's unsettled recipients. */
-void tally_note_held(struct job *job, const struct route *route);
+/** A limit defers the job's unsettled recipients. */
+void tally_note_held(struct job *job);
 
 /** The delivery has ended. done: the shim's last request */
 void tally_note_end(struct job *job, const struct request *done);

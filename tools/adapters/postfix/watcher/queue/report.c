@@ -156,16 +156,6 @@ static bool class_is_worth_reporting(const struct mail_class *class,
 
 /* ---- the file ---- */
 
-static void add_senders(struct mail_report *report) {
-    const struct job *job;
-    TAILQ_FOREACH(job, &jobs, link) {
-        if (job_has_found_receiver(job) && job->state != JOB_REFUSED) {
-            sender_tally_note_sending(job->sender, job->unsettled, now / MS_PER_S);
-        }
-    }
-    sender_tally_report(segment.handle, report, now / MS_PER_S);
-}
-
 static struct mail_report *build_report(void) {
     struct mail_report *report = mail_report_create("Postfix");
     if (report == NULL) {
@@ -191,7 +181,7 @@ static struct mail_report *build_report(void) {
     report->lifetime_s = lifetimes_of_mail_s();
     problems_add_to_report(report);
     receiver_health_report(segment.handle, report, now / MS_PER_S);
-    add_senders(report);
+    sender_tally_report(segment.handle, report, now / MS_PER_S);
     return report;
 }
 

@@ -1,0 +1,120 @@
+/* SPDX-License-Identifier: MIT */
+/* Count the queued recipients of senders: see senders.h. Until a listing shows what else a sender
+ * has, each of its unknown recipients stands for one that waits, so that it raises no alarm yet. */
+#include "tools/adapters/postfix/watcher/queue/senders.h"
+
+#include <stdio.h>
+#include <string.h>
+
+#include "base/time_units.h"
+#include "conf/base/address_name.h"
+#include "shm/monitor/mail/sender_tally.h"
+#include "shm/util/json_fields.h"
+#include "tools/adapters/lib/service/events.h"
+#include "tools/adapters/postfix/watcher/queue/table.h"
+
+enum { ENTRIES_MAX = 50000 }; /* in each table */
+
+/* A sender with unknown recipients, while it may have mail in the queue. */
+struct suspect {
+    struct keyed keyed;
+    char sender[SENDER_BYTES];
+    uint64_t domain;  /* key_of_domain() */
+    int64_t listed;   /* its recipients in the last listing */
+    int64_t fresh;    /* its unknown recipients since then */
+    int64_t fresh_at; /* when the first of those came */
+};
+static struct table suspects;
+static bool needs_listing;
+
+/* The recipients of a sender, or of an envelope's domain, in the present listing. */
+struct listed {
+    struct keyed keyed;
+    int64_t recipients;
+};
+static struct table listed;
+static uint64_t current_domain; /* of the message that is being listed; 0: it does not count */
+
+static uint64_t key_of_domain(const char *envelope) {
+    const char *at = strrchr(envelope, '@');
+    return table_key(0, at != NULL ? at : "@");
+}
+
+static void *find_or_add_if_room(struct table *table, uint64_t key, size_t size) {
+    return table_count(table) < ENTRIES_MAX ? table_find_or_add(table, key, size)
+                                            : table_find(table, key);
+}
+
+static void tell_tally(const struct suspect *suspect) {
+    sender_tally_set_waiting(suspect->sender, suspect->listed + suspect->fresh, now / MS_PER_S);
+}
+
+void senders_note_unknown(const char *sender, const char *envelope, unsigned recipients) {
+    struct suspect *suspect = find_or_add_if_room(&suspects, table_key(0, sender), sizeof *suspect);
+    if (suspect == NULL) {
+        return;
+    }
+
+    if (suspect->fresh == 0) {
+        (void)snprintf(suspect->sender, sizeof suspect->sender, "%s", sender);
+        suspect->fresh_at = now;
+    }
+    suspect->domain = key_of_domain(envelope);
+    suspect->fresh += recipients;
+    needs_listing |= suspect->fresh >= UNKNOWN_RECIPIENTS_MIN / 4; /* other hosts can have more */
+    tell_tally(suspect);
+}
+
+bool senders_need_listing(void) {
+    return needs_listing;
+}
+
+/* ---- a listing ---- */
+
+static void add_listed(uint64_t key, int64_t recipients) {
+    struct listed *entry = find_or_add_if_room(&listed, key, sizeof *entry);
+    if (entry != NULL) {
+        entry->recipients += recipients;
+    }
+}
+
+static int64_t count_listed(uint64_t key) {
+    const struct listed *entry = table_find(&listed, key);
+    return entry != NULL ? entry->recipients : 0;
+}
+
+void senders_note_message(const struct listed_message *message) {
+    char envelope[SLOTSHARE_SENDER_MAX + 1];
+
+    current_domain = 0;
+    if (!message->is_held) {
+        address_name(field_text(message->line, "sender"), envelope);
+        current_domain = key_of_domain(envelope);
+        add_listed(current_domain,
+                   (int64_t)json_array_size(json_object_get(message->line, "recipients")));
+    }
+}
+
+void senders_note_deferral(const struct deferral *deferral) {
+    if (current_domain != 0 && deferral->sender[0] != '\0') {
+        add_listed(current_domain, -(int64_t)deferral->recipients);
+        add_listed(table_key(0, deferral->sender), deferral->recipients);
+    }
+}
+
+void senders_end_listing(int64_t began_at) {
+    needs_listing = false;
+    TABLE_FOREACH(struct suspect, suspect, &suspects) {
+        suspect->listed = count_listed(suspect->keyed.key) + count_listed(suspect->domain);
+        if (suspect->fresh_at < began_at) {
+            suspect->fresh = 0;
+        }
+        needs_listing |= suspect->fresh >= UNKNOWN_RECIPIENTS_MIN / 4;
+
+        tell_tally(suspect);
+        if (suspect->listed + suspect->fresh == 0) {
+            table_delete(&suspects, suspect);
+        }
+    }
+    table_clear(&listed);
+}
