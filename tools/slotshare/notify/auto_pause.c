@@ -95,7 +95,8 @@ static bool judge_flood(const struct round *round, const struct problem *alarm,
 
     if (queued > 0) {
         (void)snprintf(reason, size,
-                       "a flood: %" PRId64 " messages wait, more than its limit allows in a period",
+                       "a flood: %" PRId64
+                       " messages wait, and need more than its limit allows in a period",
                        queued);
     } else {
         (void)snprintf(reason, size, "a flood: far more mail than its limit allows");
