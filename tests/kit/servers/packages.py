@@ -2,6 +2,7 @@
 """Debian's packages of any release, unpacked into a directory. Nothing is installed on this machine."""
 
 import glob
+import gzip
 import os
 import re
 import shutil
@@ -24,6 +25,12 @@ def debian(cache, release, program, *names):
             subprocess.run(["dpkg-deb", "-x", package, f"{folder}.new"], check=True)
         os.rename(f"{folder}.new", folder)
     return folder
+
+
+def version(folder: str, name: str) -> str:
+    """Return the version of a package that is unpacked in this directory."""
+    with gzip.open(f"{folder}/usr/share/doc/{name}/changelog.Debian.gz", "rt", encoding="utf-8") as changelog:
+        return changelog.readline().split()[1].strip("()")
 
 
 def oldest_python(cache):

@@ -50,6 +50,11 @@ class MailServer:
     def install(root):
         """Do what the scripts of the server's packages would, once for all trials."""
 
+    @staticmethod
+    def version(_layer):
+        """Return the name and version of the server in the files of the trials; empty if they are not known."""
+        return ""
+
     def start_service(self):
         has_limits = os.path.exists(self.host.path(CONFIG))  # otherwise no segment comes, and the service's unit names no file
         self.service = self.host.start("slotshare-socket", "--group", "slotshare", *self.config_option * has_limits, log=OUTPUT)

@@ -43,6 +43,10 @@ class EximHeavy(MailServer):
         return packages.debian(cache, release, "usr/sbin/exim4", cls.package, "exim4-base", "exim4-config", "libfaketime")
 
     @staticmethod
+    def version(layer):
+        return f"Exim {packages.version(layer, 'exim4-base')}"
+
+    @staticmethod
     def install(root):
         shell(f"""chroot '{root}' sh -ec '
             getent passwd Debian-exim || useradd --system --user-group --home-dir /var/spool/exim4 Debian-exim

@@ -53,6 +53,10 @@ class Postfix(MailServer):
         return packages.debian(cache, release, "usr/sbin/postfix", "postfix", "libsasl2-modules")
 
     @staticmethod
+    def version(layer):
+        return f"Postfix {packages.version(layer, 'postfix')}"
+
+    @staticmethod
     def install(root):
         shell(f"""chroot '{root}' sh -ec '
             getent group postdrop || groupadd --system postdrop

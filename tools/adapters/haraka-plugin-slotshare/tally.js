@@ -95,6 +95,7 @@ function followForward(client, mail) {
         if (match) offered = { user: match[1], host: match[2] };
     });
     client.on('rcpt', () => accepted.push(offered));
+    client.on('rset', () => accepted.splice(0)); // smtp_forward can try the recipients before it sends
     client.on('dot', () => note(mail, 'accepted', accepted.splice(0)));
     client.on('bad_code', (code, text) => {
         const recipients = client.command === 'rcpt' ? [offered] : accepted.splice(0);
