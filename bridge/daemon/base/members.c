@@ -33,32 +33,6 @@ uint64_t daemon_coordinator(const struct daemon *daemon) {
     return core_coordinator_name_hash(daemon->core, daemon->now);
 }
 
-const char *daemon_version_mismatch_hint(const struct daemon *daemon, const struct member *member) {
-    /* Upgrade from 0.10.0: its members do not understand each change that a command can make. */
-    if (member->release == 0 || member->release == daemon->release) {
-        return "";
-    }
-    if (member->release < daemon->release) {
-        return "has a different configuration, or runs an earlier version that may not know this "
-               "change: "
-               "upgrade it";
-    }
-    return "has a different configuration, or runs a later version whose change the others may "
-           "not know: upgrade them";
-}
-
-const struct member *daemon_member_without_raises(const struct daemon *daemon) {
-    /* Upgrade from 0.10.0: it computes another digest, so a raise would block every commit. */
-    enum { FIRST_RELEASE_WITH_RAISES = 11000 };
-
-    daemon_each_member(daemon, member) {
-        if (!member->self && member->release < FIRST_RELEASE_WITH_RAISES) {
-            return member;
-        }
-    }
-    return NULL;
-}
-
 bool daemon_member_state(const struct daemon *daemon, const char *name,
                          struct core_member_state *out) {
     return core_member_state(daemon->core, name_hash_text(name), out);

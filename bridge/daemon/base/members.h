@@ -19,10 +19,6 @@ bool daemon_member_state(const struct daemon *daemon, const char *name,
  * @return false: `member` is NULL, or not in contact */
 bool daemon_member_config_digest(const struct daemon *daemon, const struct member *member,
                                  uint64_t *out);
-/** Return why the version of a member can explain its other configuration; "": it cannot. */
-const char *daemon_version_mismatch_hint(const struct daemon *daemon, const struct member *member);
-/** Find a member that is not known to run a release with raises. @return NULL: none */
-const struct member *daemon_member_without_raises(const struct daemon *daemon);
 /** Pass an operator's declaration to the core. @return as core_declare_dead() */
 bool daemon_declare_dead(struct daemon *daemon, uint64_t hash);
 /** Repeat a recent declaration that a member is dead, once its removal is proposed. The declaration

@@ -83,10 +83,6 @@ static const char *why_member_is_awaited(const struct daemon *daemon, const stru
         return "founded the cluster, as this host did: see founded_twice in reference/messages.md";
     }
     if (state->epoch_digest != own->pending_digest && state->proposed != own->pending_digest) {
-        const char *version = daemon_version_mismatch_hint(daemon, member);
-        if (*version != '\0') {
-            return version;
-        }
         return has_other_file(daemon, member) ? "has a different configuration"
                                               : "has not agreed yet";
     }

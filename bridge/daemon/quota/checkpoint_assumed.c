@@ -19,7 +19,7 @@
 
 enum {
     /* The allowance for counters without a line ends after this time unless it is renewed, because
-     * a bridge of an earlier version may have taken over. */
+     * a bridge that has died cannot withdraw it. */
     UNLISTED_MS = 60000,
     /* As rate_unlisted.crashes: quotas whose window reaches back to a fault must wait. It is also
      * the count if no configured window has a crash, and then none of them reaches back to one. */

@@ -192,19 +192,6 @@ static void trim_advance_to_limit(struct control *control, struct control_rate *
     }
 }
 
-/* Repeat a line in simpler forms, because each version reads the first line of a counter that it
- * understands. 0.2.0 knows no assumptions, and 0.1.0 no ages. This removes both from *line. */
-static void write_lines_for_earlier_versions(const struct record *record, struct usage_line *line) {
-    if (line->usage.assumptions > 0 && record->is_plain) {
-        line->usage.assumptions = 0;
-        usage_line_write(record->out, line);
-    }
-    if (line->usage.ages > 0 && record->is_plain) {
-        line->usage.ages = 0;
-        usage_line_write(record->out, line);
-    }
-}
-
 /* Make room for an advance, which is granted when the record is on the disk.
  * @return NULL: out of memory, so the record has failed */
 static struct advance *add_advance(struct record *record) {
@@ -251,7 +238,6 @@ int checkpoint_record_add_quota(const struct control_rate *found, void *arg) {
     line.usage.count += still_allowed;
     note_if_quota_has_ages(&daemon->checkpoint, &rate);
     usage_line_write(record->out, &line);
-    write_lines_for_earlier_versions(record, &line);
 
     /* The workers of a single host can use their allowance long after its bridge has died. */
     if (!daemon->conf->clustered) {

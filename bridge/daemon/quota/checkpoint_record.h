@@ -5,10 +5,10 @@
 
 /** The text of one write, and the advances that it stores. There are three kinds:
  *
- *                     is_plain  may_advance            trims_advances  needed_only
- *     the plain file  yes       until the bridge ends  if `stale`      no
- *     changes         no        if `log` is open       no              after the dirty counters
- *     a slice         no        no                     yes             no
+ *                     may_advance            trims_advances  needed_only
+ *     the plain file  until the bridge ends  if `stale`      no
+ *     changes         if `log` is open       no              after the dirty counters
+ *     a slice         no                     yes             no
  *
  * The plain file at the end may still advance if `checkpoint.keeps_advances`.
  */
@@ -24,7 +24,6 @@ struct record {
     size_t advance_count, advance_capacity;
     uint32_t counters;     /* the number of quotas in the text */
     uint32_t max_counters; /* the record is full with so many */
-    bool is_plain;         /* the record is the whole file, which earlier versions can read */
     bool may_advance;      /* the record may store new advances */
     bool trims_advances;   /* take back advances that are too large for the present limit */
     bool needed_only;      /* skip the counters that need no new advance */

@@ -87,7 +87,6 @@ static bool member_has_the_deviating_config(const struct daemon *daemon,
 static void add_config_mismatch_problem(const struct daemon *daemon, struct member *member,
                                         uint64_t theirs, struct problem_list *out) {
     const char *difference = daemon_request_config_difference(daemon, member, theirs);
-    const char *version_hint = daemon_version_mismatch_hint(daemon, member);
     const bool is_difference_known = *difference != '\0';
     char cost[PROBLEM_PART_MAX];
     char advice[PROBLEM_PART_MAX];
@@ -110,8 +109,7 @@ static void add_config_mismatch_problem(const struct daemon *daemon, struct memb
     (void)snprintf(
         cost, sizeof cost, "%s%s%sno limit can rise, and no override can end, on any host",
         is_difference_known ? "there: " : "", difference, is_difference_known ? "; " : "");
-    problem_add(out, &facts, "%s %s", member->name,
-                *version_hint != '\0' ? version_hint : "has a different configuration");
+    problem_add(out, &facts, "%s has a different configuration", member->name);
 }
 
 /* Track since when each member has had another configuration, and add a problem for those that
@@ -129,8 +127,7 @@ static void check_member_configs(struct daemon *daemon, struct problem_list *out
         }
 
         /* If its file is the same, it differs only in runtime changes. */
-        const bool only_lags = member->comparison.file == MEMBER_FILE_SAME &&
-                               *daemon_version_mismatch_hint(daemon, member) == '\0';
+        const bool only_lags = member->comparison.file == MEMBER_FILE_SAME;
         const bool has_lasted = daemon_condition_has_lasted(daemon, differs, &member->differs_since,
                                                             2 * daemon->timers.session);
         if (has_lasted && !only_lags && member_has_the_deviating_config(daemon, member, theirs)) {
@@ -149,7 +146,7 @@ static const struct member *find_member_with_other_file(struct daemon *daemon) {
 
         const bool has_lasted =
             member->differs_since != 0 && daemon->now >= member->differs_since + PUSH_MS;
-        if (has_lasted && *daemon_version_mismatch_hint(daemon, member) == '\0') {
+        if (has_lasted) {
             return member;
         }
     }

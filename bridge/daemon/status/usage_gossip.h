@@ -7,7 +7,7 @@
  * again at the time that it sets in daemon->next.totals. */
 void daemon_gossip_and_sum_usage(struct daemon *daemon);
 
-/** Store the usage, the health reports, the time and the release that a member has sent. */
+/** Store the usage, the health reports and the time that a member has sent. */
 void daemon_usage_receive(struct daemon *daemon, struct member *member,
                           const struct wire_totals *message);
 

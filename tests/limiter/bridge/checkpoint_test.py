@@ -73,7 +73,7 @@ class Checkpoint(unittest.TestCase):
             self.assertEqual(send_to(node, 6000, 6001, 961, 0.5), 0)
             self.assertEqual(send_to(node, 6000, 6001, 960, PATIENCE), 1)
             node.kill(signal.SIGTERM)
-            self.assertTrue(stored(node).startswith("; slotshare state 1"))  # which earlier versions read
+            self.assertTrue(stored(node).startswith("; slotshare state 1"))
 
     @unittest.skipIf(os.environ.get("SLOTSHARE_SANITIZE"), "Python cannot load a sanitized library")
     def test_a_small_share_needs_no_wait(self):
@@ -92,8 +92,7 @@ class Checkpoint(unittest.TestCase):
             self.assertNotIn("allow more", answer)
 
     def test_usage_expires_while_the_host_is_off(self):
-        """The file is younger than the window, but the mail is older. The line for earlier versions, which has no ages, must
-        not count in its place."""
+        """The file is younger than the window, but the mail is older."""
         with Cluster(start=False, count=1) as cluster:
             set_day(cluster.nodes[0], 0)
             node = single(cluster, limit("600/3d"))

@@ -91,24 +91,12 @@ class Upgrade(unittest.TestCase):
                 workers = [cluster.worker(i) for i in range(3)]
                 cluster.wait_sessions(workers)
                 if version[0] == NEXT:
-                    self.check_says_version(cluster)
                     self.assertEqual(node.ask("override", "--host", "mx.example.com", "--for", "1h", "--wait", "50",
                                               "set", "3")[0], 0)
                 cluster.take_until(workers, 3, 3)
                 for worker in workers:
                     worker.close()
             self.understood(cluster)
-
-    def check_says_version(self, cluster):
-        """A change of the first node, which is of the next version, names what it waits for."""
-        new, old, _ = cluster.nodes
-        self.assertEqual(old.status()["refused"], {})
-        new.reload(cluster.config_of(new, cluster.LIMITS.replace("12", "13")))
-        wait_for("the reason", lambda: "mta2 (has a different configuration, or runs an earlier version" in
-                 new.status().get("pending", {}).get("waits_for", ""))
-        wait_for("the warning", lambda: "mta1 has a different configuration, or runs a later version" in old.ask("status")[1])
-        new.reload(cluster.config_of(new))
-        wait_for("the withdrawal", lambda: "pending" not in new.status())
 
     def test_rolling(self):
         """Upgrade one node after the other while workers of the old version hold slots there. The new bridge waits for

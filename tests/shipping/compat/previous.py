@@ -6,7 +6,7 @@ import sys
 
 from kit.paths import BUILD, SOURCE
 
-VERSION, COMMIT = "0.10.0", "adf23f15"
+VERSION, COMMIT = "0.11.0", "a373f4b8"
 TARGETS = "slotshare-bridge", "slotshare_cli", "shmstat", "bridge_holder"
 
 

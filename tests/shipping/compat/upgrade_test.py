@@ -2,7 +2,6 @@
 # SPDX-License-Identifier: MIT
 """A cluster and a single host upgrade from the previous release, whose workers stay attached and keep their slots."""
 import signal
-import struct
 import unittest
 from pathlib import Path
 
@@ -14,7 +13,7 @@ from kit.paths import BUILD
 LIMIT, QUOTA, HELD = 12, 300, 75
 CONNECTIONS = f'[host "mx.example.com"]\nconnections = {LIMIT}\n'
 EACH = '[limit "each"]\ncount_per = sender\nsenders = bob carl\nrecipient_rate = 10/s\n'
-RAISE = "override", "set", "20", "--sender", "bob", "--for", "1h", "--wait", "20"
+RAISE = "override", "set", "20", "--for", "1h", "--wait", "20", "--sender"
 
 
 class Upgrade(Case):
@@ -95,9 +94,9 @@ class Rolling(Upgrade):
             if index == 0:
                 self.expect_obeyed(host)
                 self.expect_obeyed(self.hosts[2])
-                wait_for("the refusal of a raise", lambda host=host: "too old" in host.ask(*RAISE)[2])
+                self.do(host, *RAISE, "bob")
+                self.do(self.hosts[2], *RAISE, "carl")
 
-        self.do(self.hosts[0], *RAISE)
         self.use_quota(self.hosts[0], QUOTA - 90)
         self.assertEqual([self.sends(host, "--host", "quota.example", wait=1) for host in self.hosts], [False] * 3)
         for log in Path(self.cluster.directory).glob("*.log*"):
@@ -122,16 +121,11 @@ class Rolling(Upgrade):
 
 
 class Single(Upgrade):
-    """The previous release writes the lowest version of the rule set that a file needs."""
-
-    def expect_shared_segment(self, version, more_limits):
-        host = self.old_host("single", CONNECTIONS + more_limits)
+    def test_both_releases_share_a_segment(self):
+        host = self.old_host("single", CONNECTIONS + EACH)
         host.start(found=False)
         old_worker = self.cluster.worker(0)
         self.assertEqual(old_worker.take(8), 8)
-        with open(Path(host.directory, host.segment + ".seg"), "rb") as segment:
-            _, magic, header = segment.read(16 << 20).partition(b"LOTRULE1")
-        self.assertEqual((magic, struct.unpack_from("16xI", header)), (b"LOTRULE1", (version,)))
 
         host.use_build(BUILD)
         new_worker = self.cluster.worker(0)
@@ -139,18 +133,6 @@ class Single(Upgrade):
         self.upgrade(host)
         self.do(host, "override", "set", "15", "--host", "mx.example.com", "--for", "1h")
         self.assertEqual((old_worker.take(2), new_worker.take(9)), (2, 1))
-
-    def test_rule_set_9(self):
-        self.expect_shared_segment(9, "")
-
-    def test_rule_set_10(self):
-        self.expect_shared_segment(10, '[limit "a"]\nhosts = *.a.example !b.a.example\nconnections = 1\n')
-
-    def test_rule_set_11(self):
-        self.expect_shared_segment(11, "[defaults]\nfirst = urgent\n")
-
-    def test_rule_set_12(self):
-        self.expect_shared_segment(12, '[limit "each"]\ncount_per = sender\nmessage_rate = 9/min\n')
 
 
 if __name__ == "__main__":

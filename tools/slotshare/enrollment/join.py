@@ -191,8 +191,6 @@ def main(words: list[str]) -> int:
         while "secret" not in answer:
             if is_new:
                 check_offer(host, answer, name)
-            if kind is Kind.MOVED and field(answer, "members", dict).get(name) != url:
-                raise Failure(REFUSED, "the CA host cannot change the address of a member: upgrade it. The token is still valid")
             answer = channel.ask(command="go")
 
     renewal.check_answer(answer, request, name, pin)
