@@ -75,27 +75,6 @@ enum { LINE_MEANING, LINE_CODE, LINE_PHRASE = LINE_CODE + CODE_LENGTH }; /* offs
 static const char meaning_letter[] = {
     [REPLY_TOO_MANY] = 'm', [REPLY_TOO_FAST] = 'f', [REPLY_BLOCKED] = 'b', [REPLY_IGNORED] = 'i'};
 
-/* Upgrade from 0.10.0: it appends these lines to the operator's, so they are skipped. */
-#define TOO_MANY_LINE "m   "
-#define TOO_FAST_LINE "f   "
-/* clang-format off */
-static const char reply_legacy_rules[] =
-    TOO_MANY_LINE "too many concurrent\n"
-    TOO_MANY_LINE "too many connections\n"
-    TOO_MANY_LINE "too many simultaneous\n"
-    TOO_MANY_LINE "too many sessions\n"
-    TOO_MANY_LINE "concurrent connections\n"
-    TOO_MANY_LINE "concurrency limit\n"
-    TOO_MANY_LINE "maximum number of connections\n"
-    TOO_FAST_LINE "connection rate limit\n"
-    TOO_FAST_LINE "unusual rate\n"
-    TOO_FAST_LINE "receiving mail at a rate\n"
-    TOO_FAST_LINE "[tss04]\n"
-    TOO_FAST_LINE "rl0000\n"
-    TOO_FAST_LINE "ofr_\n"
-    TOO_FAST_LINE "ofr0\n";
-/* clang-format on */
-
 static bool starts_with_error_code(const char *text) {
     return (text[0] == '4' || text[0] == '5') && isdigit((unsigned char)text[1]) &&
            isdigit((unsigned char)text[2]);
@@ -512,16 +491,6 @@ static enum reply_meaning meaning_of_line(const char *line) {
     return letter != NULL ? (enum reply_meaning)(letter - meaning_letter) : REPLY_UNKNOWN;
 }
 
-enum { LEGACY_RULES_LENGTH = sizeof reply_legacy_rules - 1 };
-
-static bool ends_with_legacy_rules(const char *lines, size_t length) {
-    if (length < LEGACY_RULES_LENGTH) {
-        return false;
-    }
-    const char *tail = lines + length - LEGACY_RULES_LENGTH;
-    return memcmp(tail, reply_legacy_rules, LEGACY_RULES_LENGTH) == 0;
-}
-
 /* Find the operator's last rule that matches, which is the first such line of the rule set.
  * @param reply  `text` as parse_reply() has prepared it, without mail addresses
  * @return the meaning of the rule that is stored in *rule; REPLY_UNKNOWN: none matches */
@@ -535,9 +504,6 @@ static enum reply_meaning match_operator_rules(const struct ruleset *rules, cons
     const char *line = NULL;
     if (compiled_rule_set_open(rules, &compiled)) {
         line = compiled_get_string(&compiled, &compiled.header->replies, &bytes_left);
-    }
-    if (line != NULL && ends_with_legacy_rules(line, bytes_left)) {
-        bytes_left -= LEGACY_RULES_LENGTH;
     }
 
     /* `line` is NULL if the rule set is damaged. Then only the built-in rules apply. */

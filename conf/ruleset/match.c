@@ -31,15 +31,11 @@ static uint32_t rule_window_seconds(const struct compiled_rule *rule, enum conf_
 static char *append_source_address(const struct compiled *compiled,
                                    const struct connection_names *names, char *to) {
     struct default_addresses defaults = {"", ""};
-    const char *lines = NULL;
+    memcpy(defaults.ipv4, compiled->sources->defaults.ipv4, SOURCE_ADDRESS_SIZE - 1);
+    memcpy(defaults.ipv6, compiled->sources->defaults.ipv6, SOURCE_ADDRESS_SIZE - 1);
+
     uint32_t size = 0;
-
-    if (compiled->sources != NULL) {
-        memcpy(defaults.ipv4, compiled->sources->defaults.ipv4, SOURCE_ADDRESS_SIZE - 1);
-        memcpy(defaults.ipv6, compiled->sources->defaults.ipv6, SOURCE_ADDRESS_SIZE - 1);
-        lines = compiled_get_string(compiled, &compiled->sources->lines, &size);
-    }
-
+    const char *lines = compiled_get_string(compiled, &compiled->sources->lines, &size);
     const bool has_lines = lines != NULL;
     source_address_choose(has_lines ? lines : "", has_lines ? size : 0, &defaults,
                           names->part[BINDING].text, names->address, to);

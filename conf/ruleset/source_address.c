@@ -98,10 +98,8 @@ void source_address_choose(const char *lines, size_t size, const struct default_
 void source_address_keep_defaults(void *base, size_t size, const struct ruleset *earlier) {
     struct compiled now;
     struct compiled before;
-    if (!compiled_rule_set_open(&(struct ruleset){base, size}, &now) || now.sources == NULL) {
-        return;
-    }
-    if (!compiled_rule_set_open(earlier, &before) || before.sources == NULL) {
+    if (!compiled_rule_set_open(&(struct ruleset){base, size}, &now) ||
+        !compiled_rule_set_open(earlier, &before)) {
         return;
     }
 

@@ -12,11 +12,7 @@
 
 int64_t host_clock_offset(const struct segment *segment) {
     /* relaxed: no other data depends on it */
-    const int64_t clock_offset =
-        atomic_load_explicit(&segment->header->clock_offset, memory_order_relaxed);
-
-    /* A segment of an earlier version has 0. */
-    return clock_offset != 0 ? clock_offset : wall_clock_offset(clock_boot());
+    return atomic_load_explicit(&segment->header->clock_offset, memory_order_relaxed);
 }
 
 void host_clock_track(const struct segment *segment) {

@@ -14,9 +14,8 @@ static struct ruleset rules_on(const char *ipv4, const char *ipv6, const char *t
     const struct ruleset rules = support_rules(text);
     struct compiled_header *header = support_keep(malloc(rules.size));
     memcpy(header, rules.base, rules.size);
-    assert_int_equal(header->version, COMPILED_VERSION_SENDERS);
     struct compiled_sources *sources =
-        (void *)((char *)header + compiled_rules_offset(header->version) - sizeof *sources);
+        (void *)((char *)header + COMPILED_RULES_OFFSET - sizeof *sources);
     sources->defaults = (struct default_addresses){"", ""};
     support_append(sources->defaults.ipv4, SOURCE_ADDRESS_SIZE, "%s", ipv4);
     support_append(sources->defaults.ipv6, SOURCE_ADDRESS_SIZE, "%s", ipv6);

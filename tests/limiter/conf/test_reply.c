@@ -355,29 +355,6 @@ TEST(lines_in_the_segment) {
     assert_string_equal(conf->replies, "b!!!e\ni!!!421 d\nf   c\nm421a b\n");
 }
 
-TEST(lines_that_the_previous_release_appends_are_skipped) {
-    struct conf *conf = support_conf("");
-    struct reply_rule rule;
-    struct ruleset rules;
-    void *base;
-
-    free(conf->replies);
-    conf->replies = strdup(
-        "m   go away\nm   too many concurrent\nm   too many connections\n"
-        "m   too many simultaneous\nm   too many sessions\nm   concurrent connections\n"
-        "m   concurrency limit\nm   maximum number of connections\nf   connection rate limit\n"
-        "f   unusual rate\nf   receiving mail at a rate\nf   [tss04]\nf   rl0000\nf   ofr_\n"
-        "f   ofr0\n");
-    assert_int_equal(ruleset_compile(conf, &base, &rules.size), SLOTSHARE_OK);
-    rules.base = base;
-
-    assert_int_equal(reply_classify(&rules, "421 go away", &rule), REPLY_TOO_MANY);
-    assert_null(rule.source);
-    assert_int_equal(reply_classify(&rules, "421 too many sessions", &rule), REPLY_TOO_MANY);
-    assert_non_null(rule.source);
-    free(base);
-}
-
 TEST(long_replies) {
     static const char words[] = "too many session";
     char reply[2 * REPLY_READ + 1];
