@@ -7,10 +7,7 @@
  * The output is one object: "sections" has an entry for each limit (see describe_limit()),
  * "first" has the names that have priority by [defaults], "source_names" has the names that
  * source_address assigns to addresses, "is_cluster" says whether the file has a [cluster], and
- * "drain_s" is that cluster's timer in force. "per_sender" has a flag for each section.
- *
- * Upgrade from 0.10.0: its script can read this, and fails at an unknown field of a section. So
- * "per_sender" is beside the sections.
+ * "drain_s" is that cluster's timer in force.
  */
 #include <sysexits.h>
 
@@ -90,6 +87,7 @@ static json_t *describe_limit(const struct conf *conf, const struct conf_limit *
         {"is_provider", json_boolean(conf_line_is_in_provider_list(conf, limit->line))},
         {"is_unlimited", json_boolean(limit->limit < 0 && limit->hours == 0)},
         {"per_binding", json_boolean((count_per & CONF_PART_BINDING) != 0)},
+        {"per_sender", json_boolean(conf_counts_per_sender(limit))},
         {"per_address", json_boolean(conf_counts_per_address(limit))},
         {"counts_messages", json_boolean(conf_counts_messages(limit->option))},
         {"is_recipient_quota", json_boolean(conf_counts_recipients(limit->option) &&
@@ -122,16 +120,12 @@ int list_sections(const char *path) {
     }
 
     json_t *sections = json_array();
-    json_t *per_sender = json_array();
     for (size_t i = 0; i < conf->limits; i++) {
         (void)json_array_append_new(sections, describe_limit(conf, &conf->limit[i]));
-        (void)json_array_append_new(per_sender,
-                                    json_boolean(conf_counts_per_sender(&conf->limit[i])));
     }
     /* clang-format off */
-    json_t *all = json_pack("{s:o, s:o, s:o, s:o, s:b, s:f}",
+    json_t *all = json_pack("{s:o, s:o, s:o, s:b, s:f}",
                             "sections", sections,
-                            "per_sender", per_sender,
                             "first", list_priority_names(conf, conf->first_all),
                             "source_names", list_source_names(conf),
                             "is_cluster", conf->clustered,

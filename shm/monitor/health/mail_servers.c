@@ -308,15 +308,13 @@ static void check_exim(const struct snapshot *snapshot, const char *program, con
                                   .level = PROBLEM_CRITICAL,
                                   .advice = "this says why",
                                   .command = "slotshare exim check"};
-    const bool needs_service = count_lines(drop_in, "Wants=slotshare-socket*") > 0 ||
-                               count_lines(config, "Slotshare_each_mail*") > 0;
     const int transports = count_smtp_transports(config);
     const int limited = count_limited_transports(config, transports);
 
     if (transports > 0 && limited == 0) {
         facts.cost = "mail leaves without limits";
         problem_add(out, &facts, "Exim runs without slotshare");
-    } else if (needs_service && socket_service_is_stopped()) {
+    } else if (socket_service_is_stopped()) {
         facts.cost = "it defers all outgoing mail";
         problem_add(out, &facts, "slotshare-socket does not answer Exim");
     } else if (limited < transports) {

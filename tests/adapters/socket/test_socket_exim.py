@@ -299,8 +299,8 @@ class EximTest(Case):
         self.assertEqual(len(glob.glob(self.path("*.report-*"))), 1)  # a second one would make the backlog unknown
 
     def test_only_check_minds_an_invalid_setting(self):
-        self.assertRegex(self.ask("check", more="mark=/x wiat=3"), "^no the setting 'wiat=3'")
-        self.assertRegex(self.ask("routed", HOST, "mark=/x wiat=3"), "^ok")
+        self.assertRegex(self.ask("check", more="wiat=3"), "^no the setting 'wiat=3'")
+        self.assertRegex(self.ask("routed", HOST, "wiat=3"), "^ok")
         self.assertRegex(self.ask("routed", HOST, "name=other"), "^no .*--name")
 
 

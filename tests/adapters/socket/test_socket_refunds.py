@@ -62,7 +62,7 @@ class EximTest(RefundCase):
             asked = (self.path("run-open/socket"), "") if event == "pattern" else (self.socket, f"{facts} event={event}")
             return pool.apply(request, asked)
 
-        facts = f"exim message={message} sender=a domain=d.example host=mx.example address=192.0.2.1 wait=50 outcomes max_rcpt=100"
+        facts = f"exim message={message} sender=a domain=d.example host=mx.example address=192.0.2.1 wait=50 max_rcpt=100"
         with multiprocessing.get_context("fork").Pool(1) as pool:
             pid = pool.apply(os.getpid)
             yield lambda *events: [ask(event) for event in events][-1]

@@ -72,9 +72,7 @@ def load(config: str) -> Limits | None:
 
     found = json.loads(text)
     known = {field.name for field in dataclasses.fields(Section)}  # during an upgrade, the next release can print more
-    # Upgrade from 0.10.0: "per_sender" is beside the sections.
-    sections = [Section(**{"per_sender": flag} | {name: value for name, value in fields.items() if name in known})
-                for fields, flag in zip(found["sections"], found["per_sender"])]
+    sections = [Section(**{name: value for name, value in fields.items() if name in known}) for fields in found["sections"]]
     sections.append(Section("[defaults]", first=found["first"]))
     if any(section.per_address for section in sections):  # otherwise source_address has no effect anyway
         sections.append(Section("[node]", source_names=[name for name in found["source_names"] if not is_address(name)]))
