@@ -69,6 +69,12 @@ class Check(Case):
         self.let_go(holder)
         self.assertEqual(waiter.wait(60), 0)
 
+    def test_a_bar_in_a_name_does_not_end_the_text(self):
+        self.make_segment('[limit "a|b"]\nconnections = 9\n')
+        self.hold()
+        self.assertIn("limit:a/b: 1 of 9", self.check(OK, "-c", "95"))
+        self.assertIn("no counter a/b", self.check(UNKNOWN, "--counter", "a|b"))
+
     def test_only_observed_is_never_full(self):
         self.make_segment(CONFIG + "enforce = no\n")
         holders = [self.hold() for _ in range(3)]

@@ -11,6 +11,7 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
+#include "shm/util/text.h"
 #include "tools/adapters/lib/service/events.h"
 #include "tools/adapters/postfix/watcher/base/child.h"
 #include "tools/adapters/postfix/watcher/queue/queue.h"
@@ -75,6 +76,8 @@ static void parse_complete_lines(ssize_t new_bytes) {
         if (newline == NULL) {
             break;
         }
+        *newline = '\0';
+        text_make_utf8(line); /* Postfix 3.7 lists an address or a reply with any bytes */
         request_parse_listing_line(line, (size_t)(newline - line), scan.handlers);
         line = newline + 1;
         unsearched = line;
