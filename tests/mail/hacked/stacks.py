@@ -83,7 +83,9 @@ class HostingHaraka(Haraka):
     has_local_users, adapter_with_list = False, ""
 
     def configure(self, has_filter: bool) -> None:
-        super().configure(quick_retries=True, code=HARAKA_HOOKS % (DOMAIN, FORWARDS) + (HARAKA_FILTER if has_filter else ""),
+        # Haraka 3.3.4 waits only connect_timeout for the reply to a final dot, which a story withholds, and then sends the message again.
+        super().configure(quick_retries=True, connect_timeout=600,
+                          code=HARAKA_HOOKS % (DOMAIN, FORWARDS) + (HARAKA_FILTER if has_filter else ""),
                           files={"smtp.ini": "listen=0.0.0.0:25\npublic_ip=192.0.2.1\nnodes=0\n"})
         self.host.run("rm", "-f", "/usr/sbin/sendmail")
         self.host.write("/usr/sbin/sendmail", HARAKA_SENDMAIL)
