@@ -59,10 +59,10 @@ def slow_greetings(t):
 def many_logins(t):
     """40 customers send through one relay, each with a login of its own."""
     logins = {f"c{n}@sender.example": f"secret{n}" for n in range(40)}
-    tls = "starttls" if t.options.server in HARAKA else "none"  # Haraka sends a password only over TLS
-    t.receiver("relay.example", port=587, passwords=logins, tls=tls, message_s=0)
+    t.receiver("relay.example", port=587, passwords=logins, tls="none", message_s=0)
     t.limit(host="relay.example", connections=10)
-    t.start(relay="relay.example:587", logins=logins)
+    without_tls = {"outbound": "tls=none\n"} if t.options.server in HARAKA else {}  # or it sends no password
+    t.start(relay="relay.example:587", logins=logins, **without_tls)
     t.send([(f"c{n * n % 97 % 40}@sender.example", f"u{n}@far.example") for n in range(t.scaled(400))])
     t.finish()
 
