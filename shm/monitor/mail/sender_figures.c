@@ -16,13 +16,17 @@ int64_t sender_figures_unknown(const struct sender_figures *figures) {
     return figures->count[FATE_NO_MAILBOX] + figures->count[FATE_NO_DOMAIN];
 }
 
+int64_t sender_figures_accepted(const struct sender_figures *figures) {
+    return figures->count[FATE_ACCEPTED] + figures->count[FATE_JUDGED];
+}
+
 int64_t sender_figures_bounced(const struct sender_figures *figures) {
     return sender_figures_unknown(figures) + figures->count[FATE_REJECTED] +
            figures->count[FATE_EXCUSED];
 }
 
 int64_t sender_figures_settled(const struct sender_figures *figures) {
-    return figures->count[FATE_ACCEPTED] + sender_figures_bounced(figures);
+    return sender_figures_accepted(figures) + sender_figures_bounced(figures);
 }
 
 static double share_of(int64_t part, int64_t whole) {

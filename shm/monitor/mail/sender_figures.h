@@ -25,10 +25,11 @@ enum fate {
     FATE_NO_MAILBOX,     /**< bounced: a receiver has said that it does not exist */
     FATE_NO_DOMAIN,      /**< bounced: the DNS has no mail server for its domain */
     FATE_REJECTED,       /**< bounced for another reason, such as a full mailbox or a blocklist */
-    FATE_EXCUSED,        /**< bounced, and does not exist, but is no evidence (sender_tally.h) */
+    FATE_EXCUSED,        /**< bounced, but is no evidence (sender_tally.h) */
     FATE_DEFERRED,       /**< its receiver has deferred it, or cannot be reached */
     FATE_TRIED,          /**< any end, or none yet; only from servers whose queue is not listed */
     FATE_HELD_NO_DOMAIN, /**< its domain does not exist, and a limit has deferred the bounce */
+    FATE_JUDGED,         /**< accepted, but queued before the end of a pause of its sender */
     FATES
 };
 
@@ -49,6 +50,8 @@ void sender_figures_add(struct sender_figures *sum, const struct sender_figures 
 
 /** Return the bounced recipients that count as evidence. */
 int64_t sender_figures_unknown(const struct sender_figures *figures);
+
+int64_t sender_figures_accepted(const struct sender_figures *figures);
 
 /** Return all bounced recipients. */
 int64_t sender_figures_bounced(const struct sender_figures *figures);

@@ -70,8 +70,12 @@ static void add_to_tally(struct tally *tally, enum fate fate, unsigned recipient
     tally->count[tally->quarter % QUARTERS][fate] += recipients;
 }
 
+static bool is_judged(const struct tally *tally, const struct sender_mail *mail, int64_t now_s) {
+    return tally->paused_at != 0 && now_s - mail->age_s <= tally->paused_at;
+}
+
 static bool is_excused(const struct tally *tally, const struct sender_mail *mail, int64_t now_s) {
-    return mail->is_automatic || (tally->paused_at != 0 && now_s - mail->age_s <= tally->paused_at);
+    return mail->is_automatic || is_judged(tally, mail, now_s);
 }
 
 static uint64_t key_of_recipient(const struct tally *tally, const char *recipient) {
@@ -91,8 +95,13 @@ static bool is_repeated(const struct tally *tally, struct cached *known, uint64_
 void sender_tally_note(const struct sender_mail *mail, enum fate fate, unsigned recipients,
                        int64_t now_s) {
     struct tally *tally = find_or_add_tally(mail->sender, now_s);
+    if (tally == NULL) {
+        return;
+    }
 
-    if (tally != NULL && (fate == FATE_ACCEPTED || !is_excused(tally, mail, now_s))) {
+    if (fate == FATE_ACCEPTED) {
+        add_to_tally(tally, is_judged(tally, mail, now_s) ? FATE_JUDGED : fate, recipients);
+    } else if (!is_excused(tally, mail, now_s)) {
         add_to_tally(tally, fate, recipients);
     }
 }
@@ -144,9 +153,13 @@ void sender_tally_set_waiting(const char *sender, int64_t recipients, int64_t no
 static void excuse_all_evidence(struct tally *tally, int64_t now_s) {
     for (size_t i = 0; i < QUARTERS; i++) {
         uint32_t *count = tally->count[i];
-        count[FATE_EXCUSED] += count[FATE_NO_MAILBOX] + count[FATE_NO_DOMAIN];
-        count[FATE_NO_MAILBOX] = count[FATE_NO_DOMAIN] = 0;
-        count[FATE_DEFERRED] = count[FATE_TRIED] = count[FATE_HELD_NO_DOMAIN] = 0;
+        const uint32_t accepted = count[FATE_JUDGED] + count[FATE_ACCEPTED];
+        const uint32_t bounced = count[FATE_EXCUSED] + count[FATE_NO_MAILBOX] +
+                                 count[FATE_NO_DOMAIN] + count[FATE_REJECTED];
+
+        memset(count, 0, sizeof *tally->count);
+        count[FATE_JUDGED] = accepted;
+        count[FATE_EXCUSED] = bounced;
     }
     tally->paused_at = now_s;
 }

@@ -10,7 +10,7 @@
  * - the sender has not chosen it, as in forwarded mail and automatic replies;
  * - the sender has had the same one within the hour, as with a mistyped address in a web form;
  * - its message was queued before the end of a pause of that sender. The operator has judged that
- *   mail, so it must not raise the alarm again after `slotshare resume`.
+ *   mail, so it must neither raise the alarm again after `slotshare resume`, nor hide a new hack.
  *
  * A holder tells what waits in one of two ways. If it lists the queue, it sets the number.
  * Otherwise it notes FATE_TRIED, and what is not settled of that waits.

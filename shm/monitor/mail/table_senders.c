@@ -89,7 +89,7 @@ static json_t *sender_json(const struct merged_sender *sender, const struct mail
     /* clang-format off */
     return json_pack("{s:o, s:I, s:I, s:I, s:b, s:o}",
                      "name", text_to_json_string(figures->name),
-                     "accepted", (json_int_t)figures->count[FATE_ACCEPTED],
+                     "accepted", (json_int_t)sender_figures_accepted(figures),
                      "rejected", (json_int_t)sender_figures_bounced(figures),
                      "unknown", (json_int_t)sender_figures_unknown(figures),
                      "mostly_unknown", sender_figures_mostly_unknown(figures),

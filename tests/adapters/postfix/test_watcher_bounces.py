@@ -101,6 +101,20 @@ class BounceTest(WatcherCase):
         self.tell(self.job(), "bounced 1 sender other", "done served")
         self.expect_fates("ann", {"held without domain": 2, "rejected": 1})
 
+    def test_queued_mail_waits_for_the_sender_that_has_its_envelope(self):
+        def waiting():
+            for path in glob.glob(self.path("slotshare.report-*")):
+                with open(path, encoding="utf-8") as file, contextlib.suppress(ValueError):
+                    return {row["name"]: row.get("waiting", 0) for row in json.load(file).get("senders", ())}
+
+        self.begin("")
+        self.list_queue([("active/A1", "", ""), ("hold/A2", ""), ("A3", refusal().replace(">", " sender=cid>"))])  # all are from a@b
+        for sender, addresses in ("ann", "aaaaa"), ("bob", "bbbbb"), ("cid", "cdefg"):
+            for n, address in enumerate(addresses):
+                self.tell(self.job(sender=f"{sender} address=from:{address}@b"), f"bounced {n} sender no-domain", "done served")
+        self.tell(self.job(sender="from:a@b"), "bounced 9 sender no-domain", "done served")
+        eventually("a listing has counted them", lambda: waiting() == {"ann": 3, "bob": 0, "cid": 4, "from:a@b": 3})
+
     def test_only_the_pause_of_its_sender_keeps_mail_young_and_holds_notices(self):
         self.begin()
         self.call(SLOTSHARE, "pause", "--to", "b.example")

@@ -307,6 +307,15 @@ class InACluster(Case):
         wait_for("both mails", lambda: subjects.extend(one["Subject"] for one in self.take_mail()) or (
             "slotshare on mta1: CRITICAL: mta1: the bridge is dead" in subjects and any("mta2: WARNING" in one for one in subjects)))
 
+    def test_a_member_without_its_bridge_only_tells(self):
+        """Its pause would hold on no other host, and rest on its own figures."""
+        self.begin(EACH + "pause_when = rejected\n" + NOTIFY, hosts=3)
+        third = self.nodes[2]
+        third.kill()
+        with report(third, senders=[fates("eve", 2, 40)]):
+            wait_for("the alarm", lambda: any("sender eve sends mostly" in one.get_content() for one in self.take_mail()))
+        self.assertNotIn("eve", third.ask("override", "list")[1])
+
 
 if __name__ == "__main__":
     unittest.main()

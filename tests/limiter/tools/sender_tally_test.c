@@ -190,6 +190,21 @@ TEST(mail_that_a_pause_has_held_raises_no_alarm_after_it) {
     assert_true(has_alarm(&mail));
 }
 
+TEST(accepted_spam_from_before_a_pause_hides_no_second_hack) {
+    struct sender_mail mail = begin("eve");
+    sender_tally_note(&mail, FATE_ACCEPTED, 60, now_s);
+    sender_tally_note_paused(mail.sender, now_s);
+    now_s += MINUTE_S;
+    mail.age_s = 2 * (int64_t)MINUTE_S;
+    sender_tally_note(&mail, FATE_ACCEPTED, 40, now_s);
+
+    mail.age_s = 1;
+    bounce(&mail, FATE_NO_MAILBOX, 20);
+    const struct sender_figures figures = figures_of("eve");
+    assert_true(sender_figures_mostly_unknown(&figures));
+    assert_int_equal(sender_figures_accepted(&figures), 100);
+}
+
 TEST(a_hundred_thousand_senders_displace_no_spammer) {
     const struct sender_mail mail = begin("eve");
     bounce(&mail, FATE_NO_MAILBOX, 25);

@@ -181,7 +181,7 @@ bool auto_pause_run(const struct round *round, json_t *floods) {
             continue;
         }
 
-        const bool is_due = round->is_speaker && round_confirms(round, row) &&
+        const bool is_due = round->is_speaker && round->sees_all && round_confirms(round, row) &&
                             pauses_before + added < AUTO_PAUSES_MAX;
         if (is_due && !is_paused(round, &suspect) && pause_suspect(round, &suspect, reason)) {
             set_time(json_object_get(floods, suspect.name), "paused_at", round->now);

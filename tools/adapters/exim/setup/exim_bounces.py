@@ -31,7 +31,7 @@ def advice(routers: dict[str, dict[str, str]], warning_condition: str) -> list[s
     """Name the notices that pass a sender's limits or its pause."""
     texts = []
     lookups = {name: options for name, options in routers.items() if looks_up_mx_hosts(options)}
-    if lookups and not any("event=dead" in options.get(DEAD_OPTION, "") for options in lookups.values()):
+    if lookups and "event=dead" not in list(lookups.values())[-1].get(DEAD_OPTION, ""):
         texts.append(f"the router {list(lookups)[-1]} lacks '{DEAD_OPTION} = {DEAD}', so a sender's limits miss dead domains")
     if "event=pause" not in next(iter(routers.values()), {}).get("data", ""):
         texts.append("slotshare.router is not the first router, so a forced delivery can bounce a paused sender's mail")

@@ -15,11 +15,17 @@
 
 enum { ENTRIES_MAX = 50000 }; /* in each table */
 
+/* The keys of an envelope sender in `listed`, which differ from those of senders. */
+struct origin {
+    uint64_t address, domain;
+};
+
 /* A sender with unknown recipients, while it may have mail in the queue. */
 struct suspect {
     struct keyed keyed;
     char sender[SENDER_BYTES];
-    uint64_t domain;  /* key_of_domain() */
+    struct origin origin; /* of its last unknown recipient */
+    bool has_many_addresses;
     int64_t listed;   /* its recipients in the last listing */
     int64_t fresh;    /* its unknown recipients since then */
     int64_t fresh_at; /* when the first of those came */
@@ -27,17 +33,19 @@ struct suspect {
 static struct table suspects;
 static bool needs_listing;
 
-/* The recipients of a sender, or of an envelope's domain, in the present listing. */
+/* The recipients of a sender, or of an origin, in the present listing. */
 struct listed {
     struct keyed keyed;
     int64_t recipients;
 };
 static struct table listed;
-static uint64_t current_domain; /* of the message that is being listed; 0: it does not count */
+static struct origin current; /* of the message that is being listed */
 
-static uint64_t key_of_domain(const char *envelope) {
+static struct origin origin_of(const char *envelope) {
     const char *at = strrchr(envelope, '@');
-    return table_key(0, at != NULL ? at : "@");
+    const uint64_t domain = table_key(0, at != NULL ? at : "@");
+
+    return (struct origin){.address = table_key(domain, envelope), .domain = domain};
 }
 
 static void *find_or_add_if_room(struct table *table, uint64_t key, size_t size) {
@@ -59,7 +67,11 @@ void senders_note_unknown(const char *sender, const char *envelope, unsigned rec
         (void)snprintf(suspect->sender, sizeof suspect->sender, "%s", sender);
         suspect->fresh_at = now;
     }
-    suspect->domain = key_of_domain(envelope);
+
+    const struct origin origin = origin_of(envelope[0] != '\0' ? envelope : sender);
+    suspect->has_many_addresses |=
+        suspect->origin.address != 0 && suspect->origin.address != origin.address;
+    suspect->origin = origin;
     suspect->fresh += recipients;
     needs_listing |= suspect->fresh >= UNKNOWN_RECIPIENTS_MIN / 4; /* other hosts can have more */
     tell_tally(suspect);
@@ -83,21 +95,22 @@ static int64_t count_listed(uint64_t key) {
     return entry != NULL ? entry->recipients : 0;
 }
 
+static void add_to_current_origin(int64_t recipients) {
+    add_listed(current.address, recipients);
+    add_listed(current.domain, recipients);
+}
+
 void senders_note_message(const struct listed_message *message) {
     char envelope[SLOTSHARE_SENDER_MAX + 1];
 
-    current_domain = 0;
-    if (!message->is_held) {
-        address_name(field_text(message->line, "sender"), envelope);
-        current_domain = key_of_domain(envelope);
-        add_listed(current_domain,
-                   (int64_t)json_array_size(json_object_get(message->line, "recipients")));
-    }
+    address_name(field_text(message->line, "sender"), envelope);
+    current = origin_of(envelope);
+    add_to_current_origin((int64_t)json_array_size(json_object_get(message->line, "recipients")));
 }
 
 void senders_note_deferral(const struct deferral *deferral) {
-    if (current_domain != 0 && deferral->sender[0] != '\0') {
-        add_listed(current_domain, -(int64_t)deferral->recipients);
+    if (deferral->sender[0] != '\0') {
+        add_to_current_origin(-(int64_t)deferral->recipients);
         add_listed(table_key(0, deferral->sender), deferral->recipients);
     }
 }
@@ -105,7 +118,9 @@ void senders_note_deferral(const struct deferral *deferral) {
 void senders_end_listing(int64_t began_at) {
     needs_listing = false;
     TABLE_FOREACH(struct suspect, suspect, &suspects) {
-        suspect->listed = count_listed(suspect->keyed.key) + count_listed(suspect->domain);
+        const uint64_t origin =
+            suspect->has_many_addresses ? suspect->origin.domain : suspect->origin.address;
+        suspect->listed = count_listed(suspect->keyed.key) + count_listed(origin);
         if (suspect->fresh_at < began_at) {
             suspect->fresh = 0;
         }

@@ -5,12 +5,12 @@
  * (shm/monitor/mail/sender_tally.h). Only a listing shows mail that Postfix has not tried.
  *
  * A listing names the sender of mail that a limit has deferred. Of other mail it has only the
- * envelope. That is taken for a sender's if it has the domain that its last unknown recipient had
- * there. A wrong guess can delay or hasten an alarm, but holds no mail.
+ * envelope. That is taken for a sender's if it has the address that its unknown recipients had
+ * there, or their last domain if the address varies. A wrong guess can delay or hasten an alarm.
  */
 #include "tools/adapters/postfix/watcher/queue/queue.h"
 
-/** @param envelope  as in struct job */
+/** @param envelope  as in struct job; "": the same as `sender` */
 void senders_note_unknown(const char *sender, const char *envelope, unsigned recipients);
 
 /** Has a sender had so many unknown recipients since the last listing that its alarm awaits one? */
