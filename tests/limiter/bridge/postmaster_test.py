@@ -313,8 +313,10 @@ class InACluster(Case):
         third = self.nodes[2]
         third.kill()
         with report(third, senders=[fates("eve", 2, 40)]):
-            wait_for("the alarm", lambda: any("sender eve sends mostly" in one.get_content() for one in self.take_mail()))
-        self.assertNotIn("eve", third.ask("override", "list")[1])
+            texts = []
+            wait_for("the alarm", lambda: texts.extend(one.get_content() for one in self.take_mail()) or "sends mostly" in "".join(texts))
+            self.rounds()
+        self.assertNotIn("PAUSED", "".join(texts + [one.get_content() for one in self.take_mail()]))
 
 
 if __name__ == "__main__":

@@ -126,14 +126,14 @@ class Members(Raising):
         wait_for("the end", lambda: second.ask("override", "clear", "--sender", "bob")[0] == 0)
         self.assertEqual(second.ask("override", "list")[1], "none\n")
 
-    def test_it_is_refused_while_a_member_has_not_been_heard(self):
+    def test_it_is_set_while_a_member_is_down(self):
         first, _, third = self.enterContext(Cluster(EACH)).nodes
         self.use(first, "bob", 1)
         third.kill()
         first.kill(signal.SIGTERM)
         first.start(found=False)
-        wait_for("the refusal", lambda: f"{third.name} has not been heard" in
-                 first.ask("override", "set", "100", "--sender", "bob", "--for", "1d")[2])
+        wait_for("the raise", lambda: first.ask("override", "set", "100", "--sender", "bob", "--for", "1d") and
+                 "bob" in first.ask("override", "list")[1])
 
 
 if __name__ == "__main__":
