@@ -2,7 +2,7 @@
 #pragma once
 /**
  * A ring in which SMTP clients (smtp.h) tell the bridge how their deliveries have ended. It lies at
- * the end of the room of the first rule set, which earlier versions leave alone.
+ * the end of the room of the first rule set.
  *
  * A writer takes the next number with one atomic addition, and stores that row under a sequence
  * lock (atomic_copy.h). It never waits, and overwrites what was not read. The reader changes

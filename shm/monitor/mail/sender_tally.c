@@ -184,8 +184,11 @@ static struct sender_figures add_up_quarters(const struct tally *tally) {
         }
     }
 
-    const int64_t unsettled = figures.count[FATE_TRIED] - sender_figures_settled(&figures);
-    figures.waiting = MAX(tally->waiting, unsettled);
+    /* Excused and judged mail may not have been noted as tried. */
+    const int64_t *count = figures.count;
+    const int64_t ended =
+        count[FATE_ACCEPTED] + count[FATE_REJECTED] + sender_figures_unknown(&figures);
+    figures.waiting = MAX(tally->waiting, count[FATE_TRIED] - ended);
     return figures;
 }
 

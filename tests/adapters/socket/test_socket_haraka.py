@@ -116,7 +116,7 @@ class Haraka(test_socket_quotas.ServiceCase):
                       "sender=paused fate=tried recipients=30", "sender=b fate=tried recipients=30"):
             self.assertEqual(self.plugin.ask(f"haraka {words}"), "ok")
 
-        wanted = {"a": ([7, 1, 1, 1, 1, 2, 14, 4, 0], 3), "b": ([0, 0, 0, 0, 0, 0, 30, 0, 0], 30),
+        wanted = {"a": ([7, 1, 1, 1, 1, 2, 14, 4, 0], 4), "b": ([0, 0, 0, 0, 0, 0, 30, 0, 0], 30),
                   "paused": ([0] * 9, 0)}  # its pause is followed, and its mail counts nothing
         eventually("the report has it", lambda: reported() == wanted)
 

@@ -205,6 +205,17 @@ TEST(accepted_spam_from_before_a_pause_hides_no_second_hack) {
     assert_int_equal(sender_figures_accepted(&figures), 100);
 }
 
+TEST(a_newsletter_after_a_pause_has_its_waiting_recipients) {
+    struct sender_mail mail = begin("news");
+    sender_tally_note(&mail, FATE_ACCEPTED, 300, now_s);
+    sender_tally_note_paused(mail.sender, now_s);
+    now_s += MINUTE_S;
+
+    sender_tally_note(&mail, FATE_TRIED, 250, now_s);
+    bounce(&mail, FATE_NO_DOMAIN, 25);
+    assert_false(has_alarm(&mail));
+}
+
 TEST(a_hundred_thousand_senders_displace_no_spammer) {
     const struct sender_mail mail = begin("eve");
     bounce(&mail, FATE_NO_MAILBOX, 25);

@@ -12,7 +12,7 @@ const FURTHER_S = 120; // how long the further sessions of a message wait for th
 /** @typedef {{ host?: string, port?: number, forwarding_host_pool?: string, auth_user?: string }} Route */
 /** @typedef {{ transaction?: { rcpt_to: Address[] } }} Connection */
 /** @typedef {{ get_route?: (connection: Connection, recipient: Address) => Route,
- *              forward_enabled: (connection: Connection, route: Route) => boolean }} Forwarder */
+ *              forward_enabled?: (connection: Connection, route: Route) => boolean }} Forwarder */
 /** @typedef {{ domain?: string, host?: string, recipients: number }} Session */
 
 /** @type {WeakMap<object, number>} for each transaction that has had a session, until when further ones wait */
@@ -41,7 +41,7 @@ function sessionsOf(forwarder, connection, route) {
     const parts = new Map([[keyOf(route), { route, recipients: [] }]]);
     for (const recipient of all) {
         const own = forwarder.get_route(connection, recipient);
-        if (!forwarder.forward_enabled(connection, own)) continue; // it goes into Haraka's queue
+        if (forwarder.forward_enabled && !forwarder.forward_enabled(connection, own)) continue; // it goes into Haraka's queue
         const part = parts.get(keyOf(own)) ?? { route: own, recipients: [] };
         part.recipients.push(recipient);
         parts.set(keyOf(own), part);

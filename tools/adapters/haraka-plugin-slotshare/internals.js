@@ -2,8 +2,9 @@
 'use strict';
 /*
  * No hook of Haraka runs between the choice of a host and the connection, so the plugin needs some of its private parts. Any release
- * can change those, and mail would then pass its limits or get lost. So probe them all before one is touched. If one is missing,
- * hold all mail with public hooks alone. A *report* beside the service's socket tells `slotshare haraka check` the result.
+ * can change those, and mail would then pass its limits or get lost. So probe them before one is touched; only forward_routes.js can do
+ * without its two. If one is missing, hold all mail with public hooks alone.
+ * A *report* beside the service's socket tells `slotshare haraka check` the result.
  */
 const { createHash } = require('node:crypto');
 const fs = require('node:fs');

@@ -67,7 +67,7 @@ void tally_note_held(struct job *job) {
 
     if (segment_sender_is_paused(job->sender)) {
         sender_tally_note_paused(job->sender, now / MS_PER_S);
-    } else if (has_no_domain && !job_sender_is_paused(job)) {
+    } else if (has_no_domain && !job->is_automatic && !job_sender_is_paused(job)) {
         const uint64_t part = table_key(table_key(0, job->queue_id), job->request.domain);
         sender_tally_note_held_bounce(&mail, name_recipient(part).text, job->unsettled,
                                       now / MS_PER_S);

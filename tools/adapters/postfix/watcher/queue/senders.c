@@ -53,6 +53,11 @@ static void *find_or_add_if_room(struct table *table, uint64_t key, size_t size)
                                             : table_find(table, key);
 }
 
+/* The other hosts can have the rest of the evidence. */
+static bool awaits_listing(const struct suspect *suspect) {
+    return suspect->fresh >= UNKNOWN_RECIPIENTS_MIN / 4;
+}
+
 static void tell_tally(const struct suspect *suspect) {
     sender_tally_set_waiting(suspect->sender, suspect->listed + suspect->fresh, now / MS_PER_S);
 }
@@ -73,7 +78,7 @@ void senders_note_unknown(const char *sender, const char *envelope, unsigned rec
         suspect->origin.address != 0 && suspect->origin.address != origin.address;
     suspect->origin = origin;
     suspect->fresh += recipients;
-    needs_listing |= suspect->fresh >= UNKNOWN_RECIPIENTS_MIN / 4; /* other hosts can have more */
+    needs_listing |= awaits_listing(suspect);
     tell_tally(suspect);
 }
 
@@ -115,7 +120,7 @@ void senders_note_deferral(const struct deferral *deferral) {
     }
 }
 
-void senders_end_listing(int64_t began_at) {
+static void update_suspects(int64_t began_at) {
     needs_listing = false;
     TABLE_FOREACH(struct suspect, suspect, &suspects) {
         const uint64_t origin =
@@ -124,12 +129,18 @@ void senders_end_listing(int64_t began_at) {
         if (suspect->fresh_at < began_at) {
             suspect->fresh = 0;
         }
-        needs_listing |= suspect->fresh >= UNKNOWN_RECIPIENTS_MIN / 4;
+        needs_listing |= awaits_listing(suspect);
 
         tell_tally(suspect);
         if (suspect->listed + suspect->fresh == 0) {
             table_delete(&suspects, suspect);
         }
+    }
+}
+
+void senders_end_listing(bool succeeded, int64_t began_at) {
+    if (succeeded) {
+        update_suspects(began_at);
     }
     table_clear(&listed);
 }

@@ -19,4 +19,4 @@ bool senders_need_listing(void);
 /** Note each message of a listing, after it each of its deferrals by the watcher, and the end. */
 void senders_note_message(const struct listed_message *message);
 void senders_note_deferral(const struct deferral *deferral);
-void senders_end_listing(int64_t began_at);
+void senders_end_listing(bool succeeded, int64_t began_at);
