@@ -258,6 +258,12 @@ class Notices(Case):
             self.assertRegex(self.one_mail()["Subject"], "reaches no receiver$")
             wait_for("its end", lambda: self.kinds() == ["unreachable"])
 
+        self.assertRegex(self.one_mail()["Subject"], ": ended: ")
+        broken.touch()
+        with report(self.node, unreachable_s=60):
+            wait_for("the warning", lambda: self.kinds() == ["notify", "unreachable"])
+        wait_for("its end, because nothing is left to tell", lambda: not self.kinds())
+
     @unittest.skipIf(os.path.exists("/usr/sbin/sendmail"), "this machine has a mailer")
     def test_a_host_without_a_mailer_says_so(self):
         self.begin(EACH + NOTIFY)

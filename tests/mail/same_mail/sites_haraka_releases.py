@@ -3,6 +3,7 @@
 
 import concurrent.futures
 import smtplib
+import math
 import time
 
 from kit.trials import fates
@@ -149,6 +150,8 @@ def other_release(t: Trial) -> None:
     if t.with_slotshare:
         t.until("the mail waits", lambda: server.status("QUEUE STATS") == '"0/0/3"')
         t.require(all(name.split("_")[2] == "0" for name in server.files(f"{HOME}/queue")), "the wait has counted as a failure")
+        t.next_status = math.inf
+        t.until("status calls the mail stuck", lambda: "is stuck" in server.host.run("slotshare", "status", check=False))
         restart("echo queue/smtp_forward >>config/plugins; printf 'host=mx.one.example\\nenable_outbound=true\\n' >config/smtp_forward.ini")
         t.require(not submit(t, "forwarded", ["u@one.example"]), "smtp_forward has taken a message")
     t.require(not receiver.peers, "Haraka has connected")

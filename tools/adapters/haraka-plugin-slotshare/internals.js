@@ -82,8 +82,20 @@ function publish(report, socket) {
     fs.renameSync(fresh, file);
 }
 
-/** The hook send_email. Such a delay is no failure, so the message does not age. @param {Next} next */
-function holdDelivery(next) {
+/** @type {Map<object, number>} when each message was last held */
+const heldAt = new Map();
+
+/** Return how many messages wait. One that has not come back was deleted. */
+function countHeld() {
+    for (const [hmail, at] of heldAt) {
+        if (Date.now() - at > 2000 * HOLD_S) heldAt.delete(hmail);
+    }
+    return heldAt.size;
+}
+
+/** The hook send_email. Such a delay is no failure, so the message does not age. @param {Next} next @param {object} hmail */
+function holdDelivery(next, hmail) {
+    heldAt.set(hmail, Date.now());
     next(DELAY, `${HOLD_S}`); // Haraka logs an error for a number
 }
 
@@ -105,4 +117,4 @@ function keepGroupOf(socket) {
     };
 }
 
-module.exports = { FORWARDERS, isNewer, probe, publish, holdDelivery, holdForward, keepGroupOf };
+module.exports = { FORWARDERS, isNewer, probe, publish, holdDelivery, countHeld, holdForward, keepGroupOf };

@@ -232,7 +232,6 @@ static bool mail_news(struct notifier *self, const struct round *round, const st
         return false;
     }
 
-    self->error[0] = '\0';
     (void)json_object_set_new(self->state, "due_at",
                               json_integer(round->now + ahead_s + MAIL_GAP_S));
     print_line(stderr, "%s: mailed %s", round->client->program, round->conf->notify);
@@ -245,6 +244,7 @@ static void tell_postmaster(struct notifier *self, const struct round *round) {
     news_find(round, json_object_get(self->state, "told"), &news);
     if (news.begun.count + json_array_size(news.ended) == 0 || mail_news(self, round, &news)) {
         (void)json_object_set(self->state, "told", news.told);
+        self->error[0] = '\0'; /* also if the news that has failed is none any more */
     }
     json_decref(news.ended);
     json_decref(news.told);
