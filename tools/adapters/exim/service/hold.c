@@ -155,6 +155,10 @@ void exim_answer_before_routing(struct service *service, struct client *client,
 
     if (part->is_held) {
         note_held_address(service, client, part);
+    } else if (part->held_until != 0) {
+        /* Mail that has waited gets its turn, so it is not stuck. If a retry time of its domain has
+         * not come, Exim asks nothing more, and the message's log still ends with our refusal. */
+        service->delivery_at = service_clock();
     }
     client_append(client, part->is_held ? "no mail waits: its host has no slot\n" : "ok\n");
 }
