@@ -120,12 +120,16 @@ int list_sections(const char *path) {
     }
 
     json_t *sections = json_array();
+    json_t *per_sender = json_array(); /* Upgrade from 0.11.0: its script fails without this. */
     for (size_t i = 0; i < conf->limits; i++) {
         (void)json_array_append_new(sections, describe_limit(conf, &conf->limit[i]));
+        (void)json_array_append_new(per_sender,
+                                    json_boolean(conf_counts_per_sender(&conf->limit[i])));
     }
     /* clang-format off */
-    json_t *all = json_pack("{s:o, s:o, s:o, s:b, s:f}",
+    json_t *all = json_pack("{s:o, s:o, s:o, s:o, s:b, s:f}",
                             "sections", sections,
+                            "per_sender", per_sender,
                             "first", list_priority_names(conf, conf->first_all),
                             "source_names", list_source_names(conf),
                             "is_cluster", conf->clustered,
