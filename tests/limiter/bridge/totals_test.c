@@ -16,6 +16,10 @@ static void hear(struct usage_table *totals, uint32_t member, uint64_t now, uint
     struct wire_total total = {name, in_use, in_use / 2, in_use, .oldest_ms = in_use > 0 ? 600 : 0};
     struct wire_totals message = {
         .sweep = sweep, .last = last, .count = name != NULL ? 1 : 0, .total = &total};
+    static uint64_t earlier; /* messages of this sweep; the tests end each before the next */
+
+    message.number = earlier + 1;
+    earlier = last ? 0 : message.number;
     usage_receive(totals, member, now, &message);
 }
 
@@ -212,10 +216,10 @@ static void too_many(void **state) {
 
 enum { NAMES = 40, SAID_MAX = NAMES, TURN_MS = 1000 };
 
-/* A node that sends what `truth` holds, and two that receive it. One of these has an earlier
- * version, which does not know message numbers. */
+/* A node that sends what `truth` holds, and two that receive it. The requests of `mute`
+ * for a sweep are lost. */
 struct talk {
-    struct usage_table *from, *to, *older;
+    struct usage_table *from, *to, *mute;
     struct wire_total truth[NAMES];
     char name[NAMES][40];
     struct wire_total said[SAID_MAX];
@@ -228,8 +232,8 @@ static void talk_begin(struct talk *talk) {
     memset(talk, 0, sizeof *talk);
     talk->from = usage_table_create();
     talk->to = usage_table_create();
-    talk->older = usage_table_create();
-    assert_true(talk->from != NULL && talk->to != NULL && talk->older != NULL);
+    talk->mute = usage_table_create();
+    assert_true(talk->from != NULL && talk->to != NULL && talk->mute != NULL);
     talk->now = 1000000;
     for (int i = 0; i < NAMES; i++) {
         (void)snprintf(talk->name[i], sizeof talk->name[i], "domain:d%d.example.com", i);
@@ -240,7 +244,7 @@ static void talk_begin(struct talk *talk) {
 static void talk_end(struct talk *talk) {
     usage_destroy(talk->from);
     usage_destroy(talk->to);
-    usage_destroy(talk->older);
+    usage_destroy(talk->mute);
 }
 
 static void talk_set(struct talk *talk, int i, int32_t in_use) {
@@ -273,15 +277,14 @@ static uint32_t talk_turn(struct talk *talk, bool lost) {
     talk->sweeps += talk->message.last;
     if (!lost) {
         usage_receive(talk->to, 0, talk->now, &talk->message);
-        talk->message.number = 0;
-        usage_receive(talk->older, 0, talk->now, &talk->message);
+        usage_receive(talk->mute, 0, talk->now, &talk->message);
     }
     if (usage_member_state(talk->to, 0).incomplete) {
         usage_request_early_sweep(talk->from);
     }
     usage_expire(talk->from, all, talk->now);
     usage_expire(talk->to, all, talk->now);
-    usage_expire(talk->older, all, talk->now);
+    usage_expire(talk->mute, all, talk->now);
     return talk->message.count;
 }
 
@@ -322,7 +325,7 @@ static void deltas(void **state) {
     talk_set(&talk, 1, 0);         /* no longer in use */
     talk_set(&talk, NAMES - 1, 1); /* a new counter */
     assert_int_equal(talk_turn(&talk, false), 3);
-    assert_true(talk_knows(&talk, talk.to) && talk_knows(&talk, talk.older));
+    assert_true(talk_knows(&talk, talk.to) && talk_knows(&talk, talk.mute));
     struct member_usage figure;
     assert_false(member_usage(talk.to, talk.name[1], 0, talk.now, &figure));
     assert_true(member_usage(talk.to, talk.name[NAMES - 1], 0, talk.now, &figure));
@@ -344,7 +347,7 @@ static void deltas(void **state) {
         (void)talk_turn(&talk, false);
     }
     assert_int_equal(talk.sweeps, sweeps + 1);
-    assert_true(talk_knows(&talk, talk.to) && talk_knows(&talk, talk.older));
+    assert_true(talk_knows(&talk, talk.to) && talk_knows(&talk, talk.mute));
     assert_false(usage_member_state(talk.to, 0).incomplete);
     talk_end(&talk);
 }
@@ -374,7 +377,7 @@ static void losses(void **state) {
     (void)talk_turn(&talk, true);
     talk_set(&talk, 5, 3);
     (void)talk_turn(&talk, true);
-    assert_true(talk_until(&talk, talk.older) <= USAGE_SWEEP_MS / TURN_MS + 1);
+    assert_true(talk_until(&talk, talk.mute) <= USAGE_SWEEP_MS / TURN_MS + 1);
     /* A node joins between two sweeps. */
     usage_destroy(talk.to);
     talk.to = usage_table_create();
@@ -393,7 +396,7 @@ static void losses(void **state) {
         talk_set(&talk, i, 0);
     }
     (void)talk_turn(&talk, false);
-    assert_true(talk_knows(&talk, talk.to) && talk_knows(&talk, talk.older));
+    assert_true(talk_knows(&talk, talk.to) && talk_knows(&talk, talk.mute));
     talk_end(&talk);
 }
 
@@ -413,7 +416,7 @@ static void storms(void **state) {
         }
         (void)talk_turn(&talk, false); /* shows whether the message before was lost */
         assert_true(talk_until(&talk, talk.to) <= USAGE_SWEEP_MIN_MS / TURN_MS + 1);
-        assert_true(talk_until(&talk, talk.older) <= USAGE_SWEEP_MS / TURN_MS + 1);
+        assert_true(talk_until(&talk, talk.mute) <= USAGE_SWEEP_MS / TURN_MS + 1);
     }
     talk_end(&talk);
 }
