@@ -91,7 +91,7 @@ static void note_end_of_pause(struct service *service, const struct request *req
                               struct part *part) {
     if (part->hold == HOLD_PAUSED_SENDER) {
         part->hold = HOLD_FULL_HOST;
-        part->held_until = 0;
+        part->held_until = service_clock();
         backlog_note_slot_granted(service, request);
     }
 }
