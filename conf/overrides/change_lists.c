@@ -5,7 +5,7 @@
  *
  * An override that has ended is `over`. It stays in the list as a *tombstone* until the time
  * `keep`, so that a late message cannot revive it. A full list makes room by evicting a tombstone,
- * or a change of a node that has no effect.
+ * a raise (room.h), or a change of a node that has no effect.
  */
 #include "conf/overrides/change_lists.h"
 
@@ -14,6 +14,7 @@
 
 #include "conf/base/array.h"
 #include "conf/base/parser.h"
+#include "conf/overrides/room.h"
 
 /* A list of overrides stores no capacity: it is allocated up to the next multiple of this. */
 enum { CAPACITY_STEP = 32 };
@@ -115,7 +116,9 @@ struct conf_override *conf_override_put(struct conf_changes *changes,
         return found;
     }
     if (changes->overrides == CONF_OVERRIDES_CAPACITY && !conf_overrides_evict_tombstone(changes)) {
-        return NULL;
+        if (override->is_raise || override->over || !conf_overrides_evict_raise(changes)) {
+            return NULL;
+        }
     }
 
     if (!make_room_for_override(changes)) {

@@ -27,7 +27,7 @@ static uint32_t count_allocated_slot_records(const struct segment *segment) {
     return chunks * SLOTS_PER_CHUNK;
 }
 
-/* Count the overridden rules whose override has not ended. */
+/* Count the rules whose override has not ended. A raise has a rule of its own. */
 static uint32_t count_overrides_in_rule_set(const struct ruleset rules) {
     const uint64_t now = (uint64_t)time(NULL);
     struct compiled compiled;
@@ -37,8 +37,7 @@ static uint32_t count_overrides_in_rule_set(const struct ruleset rules) {
     }
 
     for (uint32_t i = 0; i < compiled.rules; i++) {
-        const struct compiled_rule *rule = &compiled.rule[i];
-        used += (load32(&rule->flags) & COMPILED_OVERRIDDEN) != 0 && load64(&rule->until) > now;
+        used += load64(&compiled.rule[i].until) > now;
     }
     return used;
 }

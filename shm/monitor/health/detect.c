@@ -138,9 +138,11 @@ static const struct problem_table tables[SNAPSHOT_TABLES] = {
     [SLOTSHARE_TABLE_OWNERS] = {.name = "owners",
                                 .when_full = "the mail of further processes waits",
                                 .advice = "raise owners in [node]" NEXT_BOOT},
-    [SLOTSHARE_TABLE_OVERRIDES] = {.name = "overrides",
-                                   .when_full = "further ones are refused",
-                                   .advice = "put them into the file, and clear them"},
+    [SLOTSHARE_TABLE_OVERRIDES] =
+        {.name = "overrides",
+         .when_full =
+             "further raises are refused, and other overrides and pauses once they alone fill it",
+         .advice = "put them into the file, and clear them"},
     [SLOTSHARE_TABLE_THROTTLES] =
         {.name = "throttles",
          .when_full = "replies lower no further counter",
