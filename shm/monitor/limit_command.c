@@ -123,6 +123,15 @@ static void write_names(FILE *out, struct slotshare_section names, enum conf_opt
     suggested_command_write_section(out, &names);
 }
 
+/* A number alone is refused for a section that has only a rate. The file can have such a section
+ * for any names but those of the limit itself. */
+static bool needs_unit(const struct name_parts *counter, const struct slotshare_section *names,
+                       const struct slotshare_detail *detail) {
+    const struct slotshare_section section = names_of_section(detail);
+    return counter->option == CONF_OPEN && counter->limit == NULL &&
+           !are_same_names(names, &section);
+}
+
 /* @return false: it is the counter of a pause or a pace, which no override changes */
 static bool split_counter(const char *counter, struct name_parts *out) {
     return !counter_is_of_pause(counter) && name_split_counter(counter, out);
@@ -153,7 +162,8 @@ enum limit_reach limit_command_write_set(FILE *out, const struct limit_subject *
     if (reach != LIMIT_REACH_NONE) {
         fputs("slotshare override set", out);
         write_names(out, names, counter.option);
-        fprintf(out, " %s --for %s", number, duration);
+        fprintf(out, " %s --for %s%s", number, duration,
+                needs_unit(&counter, &names, subject->detail) ? " --connections" : "");
         suggested_command_write_segment(out, subject->name, subject->directory);
     }
     return reach;

@@ -7,7 +7,9 @@
  *   1. the header of a [limit], [binding] or [domain]
  *   2. the sections that limit the mail to NAME as a domain, through its best MX hosts
  *   3. if NAME looks like a domain, a [domain] section of that name, which the file need not have
- * The operator must choose if a step finds several sections.
+ * The operator must choose if a step finds several sections. With --connections, step 3 follows
+ * instead. A name without MX records may then be a relay, which is a domain for Postfix, but a host
+ * for other mail servers, so it stands for both.
  *
  * A section has one struct conf_limit for each of its options. A [limit] has its name in the
  * field `binding`. To section_matches_name(), a name of NULL is one that no section lists.
@@ -147,26 +149,46 @@ static bool has_limits_by_host(const struct conf *conf) {
     return false;
 }
 
-/* Add the sections of a domain's best MX hosts. A name without any can be a host itself. */
-static void add_sections_of_best_mx_hosts(const char *program, const struct conf *conf,
-                                          const char *name, const char *server,
-                                          enum conf_option option, struct candidates *found) {
+/* Add the sections of a domain's best MX hosts. A name without any can be a host itself.
+ * @return whether the name is known to have MX records */
+static bool add_sections_of_best_mx_hosts(const char *program, const struct conf *conf,
+                                          const char *name, const struct name_query *query,
+                                          struct candidates *found) {
     struct mx_list mx = {.count = 0};
-    if (has_limits_by_host(conf)) {
-        (void)mx_look_up(program, name, server, &mx);
+    if (query->must_slow || has_limits_by_host(conf)) {
+        (void)mx_look_up(program, name, query->server, &mx);
     }
 
     for (size_t i = 0; i < mx.count && mx.host[i].preference == mx.host[0].preference; i++) {
-        add_sections_matching_receiver(conf, name, mx.host[i].name, option, found);
+        add_sections_matching_receiver(conf, name, mx.host[i].name, query->option, found);
     }
     if (mx.count == 0) {
-        add_sections_matching_receiver(conf, name, name, option, found);
+        add_sections_matching_receiver(conf, name, name, query->option, found);
     }
 
     if (found->count == 0) {
         fputs(mx.error, stderr);
     }
     free(mx.host);
+    return mx.count > 0 && !mx.implicit;
+}
+
+/* Add the [host] of a name without a dot, which is not looked up as a receiver. */
+static void add_host_of_short_name(const struct conf *conf, const char *name,
+                                   struct candidates *found) {
+    for (size_t i = 0; i < conf->limits; i++) {
+        const struct conf_limit *limit = &conf->limit[i];
+        if (limit->scope == SLOTSHARE_SCOPE_HOST && strcasecmp(limit->name, name) == 0) {
+            add_candidate(found, limit);
+        }
+    }
+}
+
+static bool has_override_of_connections(const struct conf *conf, enum slotshare_scope scope,
+                                        const char *name) {
+    struct conf_override like = {.scope = scope, .option = CONF_OPEN};
+    (void)stpcpy(like.name, name);
+    return conf_override_find(&conf->changes, &like) != NULL;
 }
 
 /* Print that the file has no [limit] of this name, and list those that it has. */
@@ -192,8 +214,9 @@ static void refuse_address(const struct bridge_client *client, const char *addre
     stops_print_pause_command(stderr, client, "from", address);
 }
 
-int override_find_section(const struct bridge_client *client, const char *name, const char *server,
-                          enum conf_option option, struct conf_limit *out) {
+int override_find_section(const struct bridge_client *client, const struct name_query *query,
+                          struct conf_limit *out, bool *is_also_host) {
+    const char *name = query->name;
     struct candidates found = {.count = 0};
     struct conf *conf = config_read_in_force(client);
     if (conf == NULL) {
@@ -213,13 +236,24 @@ int override_find_section(const struct bridge_client *client, const char *name, 
         conf_free(conf);
         return is_receiver ? EX_USAGE : EX_CONFIG;
     }
+
+    bool has_mx_records = false;
     if (found.count == 0 && is_receiver) {
-        add_sections_of_best_mx_hosts(client->program, conf, out->name, server, option, &found);
+        has_mx_records =
+            add_sections_of_best_mx_hosts(client->program, conf, out->name, query, &found);
+    } else if (found.count == 0) {
+        add_host_of_short_name(conf, name, &found);
     }
 
     int status = EX_OK;
     if (found.count == 1) {
         *out = *found.limit[0];
+    } else if (is_receiver && query->must_slow) {
+        *is_also_host = !has_mx_records;
+    } else if (is_receiver && query->clears && query->option == CONF_OPEN &&
+               has_override_of_connections(conf, SLOTSHARE_SCOPE_DOMAIN, out->name)) {
+        *is_also_host =
+            !has_mx_records && has_override_of_connections(conf, SLOTSHARE_SCOPE_HOST, out->name);
     } else if (found.count > 1) {
         fprintf(stderr, "%s: choose by --limit, --domain, --host or --binding. %s can mean",
                 client->program, name);

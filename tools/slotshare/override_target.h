@@ -4,16 +4,24 @@
 #include "tools/slotshare/bridge_client.h"
 #include "tools/slotshare/commands.h"
 
+struct name_query {
+    const char *name;
+    const char *server; /**< name server, as for mx_look_up() */
+    enum conf_option option;
+    bool must_slow; /**< --connections: limit the receiver's connections, whatever the file has */
+    bool clears;
+};
+
 /**
  * Find the section of the file in force that has this name, or that limits the mail to this domain
  * or MX host. A domain that no section limits stands for itself.
  *
- * @param server  name server, as for mx_look_up()
- * @param out     gets the scope and the names of the section
+ * @param out           gets the scope and the names of the section
+ * @param is_also_host  set if *out is a [domain], and the [host] of that name is meant, too
  * @return the exit status; other than EX_OK: after a message
  */
-int override_find_section(const struct bridge_client *client, const char *name, const char *server,
-                          enum conf_option option, struct conf_limit *out);
+int override_find_section(const struct bridge_client *client, const struct name_query *query,
+                          struct conf_limit *out, bool *is_also_host);
 
 /** Print a line such as '[limit "google"]: 5 -> 2 until 10:21'. */
 void override_print_change(const struct bridge_client *client,

@@ -417,7 +417,7 @@ class Named(Case):
         for part, full, other in (("--domain", "a.example", "b.example"),
                                   ("--host", "a.each.example", "b.each.example")):
             self.hold(part, full)
-            advice = re.search("allow more: slotshare (.*) NUMBER --for 1h", self.ask(part, full))
+            advice = re.search("allow more: slotshare (.*) NUMBER --for 1h --connections", self.ask(part, full))
             self.assertEqual(advice and advice[1], f"override set {part} {full}")
             self.assertEqual(self.call(SLOTSHARE, "override", "set", part, full, "5", "--for", "1h")[0], 0)
             self.assertRegex(self.ask(part, full), "its limits have room on this host: 1 of 5 in use .*, raised from 1 to 5 by ")

@@ -4,6 +4,7 @@
 import json
 import os
 import pwd
+import shlex
 import time
 import unittest
 
@@ -12,6 +13,7 @@ from kit.support import (BAD_CONFIG, CONFIG, FULL, HOST, LIMIT_LINE, SHMSTAT, SL
 from kit.terminal import Terminal
 
 NAMES = ("--host", HOST)
+OTHER = '[domain "other.example"]\nconnections = 9\n'
 
 
 class Override(Case):
@@ -93,6 +95,48 @@ class Override(Case):
 
         for limit, name in (("0", "rate"), ("2", "both")):
             self.assertNotIn("--rate", self.done("set", limit, "--limit", name, "--for", "1h"))
+
+    def test_the_first_advice_for_a_quota_limits_connections(self):
+        self.make_segment(f'[host "{HOST}"]\nmessage_rate = 3000/31d\n')
+        status, _, errors = self.override("set", *NAMES, "2", "--for", "1h")
+        self.assertEqual(status, USAGE)
+        first = next(line for line in errors.splitlines() if line.startswith("    slotshare override"))
+        self.done(*shlex.split(first)[2:])
+        self.assertEqual([c["limit"] for c in self.explain()["counters"]], [2, 3000])
+        self.done("set", *NAMES, "3", "--for", "1h")  # the section now has a limit of connections
+
+    def test_connections_slows_any_relay(self):
+        relay = "smtp.relay.example"
+        server = serve_dns({"a": {relay: "192.0.2.1"}, "mx": {"far.example": [[5, "mx.far.example", 60]]}}, self.addCleanup)
+        hourly = f'[limit "relay"]\nhosts = {relay}\nrecipient_rate = 100/h\n'
+        file = self.config(OTHER)
+        self.assertEqual(self.take("--config", file, *NAMES), 0)
+        for limits, name, host in ((hourly, "relay", relay), (hourly, relay, relay),
+                                   (hourly + f'[host "{relay}"]\nmessage_rate = 900/day\n', relay, relay),
+                                   ('[host "*.relay.example"]\nmessage_rate = 900/day\n', relay, relay),
+                                   ('[host "relay"]\nmessage_rate = 900/day\n', "relay", "relay"),
+                                   (hourly + "count_per = sender\n", relay, relay),
+                                   ("", relay, relay), ("", "unknown.relay.example", "unknown.relay.example"),
+                                   ("", "far.example", "mx.far.example")):
+            with self.subTest(limits=limits, name=name):
+                self.assertEqual(self.call(SLOTSHARE, "reload", "--config", self.config(OTHER + limits))[0], 0)
+                self.assertEqual(self.override("--server", server, "set", name, "2", "--connections", "--for", "1h")[0], 0)
+
+                # Postfix gives the relay as the domain, too, and Exim gives that of the recipients.
+                for domain in (name, "far.example"):
+                    numbers = [c["limit"] for c in self.explain("--domain", domain, "--host", host)["counters"]]
+                    self.assertIn(2, numbers)
+                self.assertNotIn(2, [c["limit"] for c in self.explain("--domain", "b.example", "--host", "mx.b.example")["counters"]])
+
+                self.assertEqual(self.override("--server", server, "clear", name)[0], 0)
+                self.assertEqual(self.done("list"), "none\n")
+                self.assertEqual(self.call(SLOTSHARE, "reload", "--config", self.config(OTHER))[0], 0)
+
+    def test_connections_names_no_limit_of_senders(self):
+        self.make_segment('[limit "each"]\ncount_per = sender\nmessage_rate = 5/h\n')
+        for words in (["each"], ["--sender", "bob"], ["each", "--rate", "messages"]):
+            self.assertEqual(self.override("set", *words, "2", "--connections", "--for", "1h")[0], USAGE)
+        self.assertEqual(self.done("list"), "none\n")
 
     def test_it_names_only_a_rate_that_an_override_can_change(self):
         file = self.config('[domain "node.test"]\noutbound_throttle_messages = 20/60\n'

@@ -13,7 +13,7 @@ void override_print_effects_of_set(const struct settings *settings,
 void override_print_effects_of_clear(const struct settings *settings,
                                      const struct conf_override *override, int status);
 
-/** Refuse an override of open connections, with a message, if its section has only rates: the
- * operator means one of those. @return true: it is refused */
+/** Refuse an override of open connections, with a message, if its section has only rates, and the
+ * operator may mean one of those. @return true: it is refused */
 bool override_refuse_if_only_rate(const struct settings *settings,
                                   const struct conf_override *override);

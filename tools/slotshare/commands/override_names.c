@@ -138,7 +138,8 @@ static bool options_name_section(const struct settings *settings) {
 }
 
 /* Fill in the options that name the section which NAME stands for. */
-static int resolve_name_to_section(const struct command *self, struct settings *settings) {
+static int resolve_name_to_section(const struct command *self, struct settings *settings,
+                                   bool clear) {
     struct slotshare_section *section = &settings->section;
     if (options_name_section(settings)) {
         return command_print_usage_error(self, "name the section either by NAME, or by options");
@@ -147,8 +148,13 @@ static int resolve_name_to_section(const struct command *self, struct settings *
     const enum conf_option option =
         section->rate != NULL ? name_find_rate_option(section->rate, /* per_node = */ false)
                               : CONF_OPEN;
-    const int status = override_find_section(&settings->client, settings->name, settings->server,
-                                             option, &settings->named_section);
+    const struct name_query query = {.name = settings->name,
+                                     .server = settings->server,
+                                     .option = option,
+                                     .must_slow = settings->connections && !clear,
+                                     .clears = clear};
+    const int status = override_find_section(&settings->client, &query, &settings->named_section,
+                                             &settings->is_also_host);
     if (status != EX_OK) {
         return status;
     }
@@ -198,7 +204,7 @@ static int resolve_sender_to_counter(const struct command *self, struct settings
 int override_resolve_names(const struct command *self, struct settings *settings, bool set,
                            bool clear, char **operands, int operand_count) {
     if (settings->name != NULL) {
-        const int status = resolve_name_to_section(self, settings);
+        const int status = resolve_name_to_section(self, settings, clear);
         if (status != EX_OK) {
             return status;
         }

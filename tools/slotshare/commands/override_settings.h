@@ -36,7 +36,8 @@ struct settings {
     char address_identity[SLOTSHARE_BINDING_MAX + 1]; /* the identity that --address stands for */
     struct slotshare_section section; /* what to override; can point into the three fields above */
     struct sender_list senders;       /* all that --sender fits; `sender` is one of them */
-    bool all, json;
+    bool is_also_host; /* NAME stands for the [host] of that name, besides named_section */
+    bool connections, all, json;
 };
 
 /* Return whether the target is TARGET_COUNTER, which the names alone decide. */
