@@ -19,6 +19,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "conf/check/closed_hours.h"
 #include "conf/check/truncation.h"
 #include "conf/conf.h"
 #include "shm/limits/caps.h"
@@ -70,6 +71,18 @@ int config_source_load_single_host(const char *path, struct conf **conf,
         result = SLOTSHARE_ECONFIG;
     }
 
+    conf_errors_free(&errors);
+    return result;
+}
+
+int config_source_load_for_reload(const char *path, struct conf **conf,
+                                  const struct error_text *error) {
+    struct conf_errors errors = {0};
+    int result = config_source_load_single_host(path, conf, error);
+
+    if (result == SLOTSHARE_OK && conf_hours_close_mail(*conf, &errors)) {
+        result = fail_with_conf_errors(path, &errors, error);
+    }
     conf_errors_free(&errors);
     return result;
 }

@@ -12,6 +12,10 @@
 int config_source_load_single_host(const char *path, struct conf **conf,
                                    const struct error_text *error);
 
+/** The same, but also refuse what only a start accepts (conf/check/closed_hours.h). */
+int config_source_load_for_reload(const char *path, struct conf **conf,
+                                  const struct error_text *error);
+
 /**
  * Read segment and directory in [node], and nothing else. So the file can be large, and the rest of
  * it can have errors or be incomplete. If it cannot be read at all, the defaults apply.

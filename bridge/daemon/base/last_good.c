@@ -16,6 +16,7 @@
 
 #include "bridge/daemon/base/last_good.h"
 #include "conf/base/parser.h"
+#include "conf/check/closed_hours.h"
 
 /* ---- what was loaded ---- */
 
@@ -179,7 +180,10 @@ static bool is_of_same_node(const struct config_version *node_section,
            strcmp(node_section->conf->node, stored->conf->node) == 0;
 }
 
-bool daemon_restore_last_good_config(const struct daemon_options *options,
+/* Find the last good text of a file that has errors.
+ * @return false: there is none, because the node is new, or [node] does not say where its state is
+ */
+static bool restore_last_good_config(const struct daemon_options *options,
                                      struct config_version *out) {
     struct config_version node_section = {0};
     struct state *state = NULL;
@@ -198,6 +202,23 @@ bool daemon_restore_last_good_config(const struct daemon_options *options,
     state_close(state);
     config_version_free(&node_section);
     return restored;
+}
+
+bool daemon_read_config_for_start(const struct daemon_options *options, struct config_version *out,
+                                  struct conf_errors *errors) {
+    struct config_version last = {0};
+
+    if (config_version_read(out, options->config, errors) != 0) {
+        return restore_last_good_config(options, out);
+    }
+
+    /* Without a better text, the file's other limits must still apply. */
+    if (conf_hours_close_mail(out->conf, errors) && restore_last_good_config(options, &last) &&
+        !conf_hours_close_mail(last.conf, /* errors = */ NULL)) {
+        config_version_move(out, &last);
+    }
+    config_version_free(&last);
+    return true;
 }
 
 /* ---- a file that is cut off ---- */

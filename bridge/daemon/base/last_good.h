@@ -9,18 +9,17 @@ void daemon_keep_last_good_config(struct daemon *daemon, char *text);
 uint64_t daemon_hash_present_config_file(struct daemon *daemon);
 /** Note that the file has the last good text. The lower limits of a refused edit then end. */
 void daemon_note_file_is_last_good_config(struct daemon *daemon);
-/** Store the last good text for daemon_restore_last_good_config(), if this node belongs to a
+/** Store the last good text for daemon_read_config_for_start(), if this node belongs to a
  * cluster. */
 void daemon_store_last_good_config(struct daemon *daemon);
 /** Log why the file was not loaded, and report it as a problem. Without errors, clear the
  * problem. */
 void daemon_warn_file_refused(struct daemon *daemon, const struct conf_errors *errors);
-/** Find the last good text of a file that has errors.
- * @param out  must be empty
- * @return false: there is none, because the node is new, or [node] does not say
- * where its state is */
-bool daemon_restore_last_good_config(const struct daemon_options *options,
-                                     struct config_version *out);
+/** Read the file, or its last good text if a reload would refuse it.
+ * @param errors  gets why the file is refused
+ * @return false: there is no text to start with */
+bool daemon_read_config_for_start(const struct daemon_options *options, struct config_version *out,
+                                  struct conf_errors *errors);
 /** Return whether this is a single host, and the limits of its file are in force. Commands load the
  * file there without the bridge. */
 bool daemon_file_is_in_force(const struct daemon *daemon);

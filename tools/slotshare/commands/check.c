@@ -20,6 +20,7 @@
 #include "conf/base/name.h"
 #include "conf/base/parser.h"
 #include "conf/base/value.h"
+#include "conf/check/closed_hours.h"
 #include "conf/check/truncation.h"
 #include "conf/cluster/member_url.h"
 #include "shm/util/text.h"
@@ -274,6 +275,11 @@ static int run_check(const struct command *self, int argc, char **argv) {
         goto done;
     }
 
+    /* A host starts with such a file, so --bridge and --cluster must still say what kind it is. */
+    if (conf_hours_close_mail(conf, &errors) && !settings.bridge && !settings.cluster) {
+        goto done;
+    }
+
     /* The file is valid. Warnings go to standard error, and do not change the exit status. */
     print_conf_warnings(conf);
     warn_of_loopback_alias(conf);
@@ -323,7 +329,10 @@ const struct command command_check = {
         "prints a summary on standard output, and then each limit in words. Prints a warning for\n"
         "each valid line that looks like a mistake, for a warm-up that has ended, and for a\n"
         "relayhost or _rate_delay of Postfix that defeats a limit. The default FILE is\n"
-        "/etc/slotshare/slotshare.ini, or else the same below /usr/local.",
+        "/etc/slotshare/slotshare.ini, or else the same below /usr/local.\n"
+        "\n"
+        "With --bridge or --cluster, hours that close some mail for good are printed, but do not\n"
+        "change the exit status, because a host still starts with such a file.",
     .options = option_rows,
     .exits = "  0      the file is good\n"
              "  1      the file has errors, or cannot be read\n"
