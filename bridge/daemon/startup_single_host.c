@@ -2,7 +2,7 @@
 /*
  * Open the segment of a single host so that a boot changes no more than a reload would. The file is
  * compared with the one that the audit has recorded last, and if a reload would refuse it, that one
- * stays in force. Then the stored pauses, overrides and drain follow.
+ * stays in force. Then the stored pauses, overrides, drain and renamed quotas follow.
  */
 #include "bridge/daemon/startup_single_host.h"
 
@@ -11,9 +11,7 @@
 
 #include "bridge/daemon/base/last_good.h"
 #include "bridge/daemon/overrides/pause_store.h"
-#include "bridge/daemon/overrides/throttle_store.h"
 #include "bridge/daemon/overrides/user_store.h"
-#include "conf/check/continuity.h"
 #include "conf/check/truncation.h"
 
 static bool read_last_file_of_single_host(const struct daemon *daemon, struct config_version *out) {
@@ -30,23 +28,10 @@ static bool read_last_file_of_single_host(const struct daemon *daemon, struct co
  * @param last  then gets the file that was in force last; free it in any case */
 static void check_file_against_last_one(struct daemon *daemon, struct config_version *last,
                                         struct conf_errors *errors) {
-    struct conf_changes overrides;
-    char why[CONF_FORGETS_TEXT];
-
-    if (!read_last_file_of_single_host(daemon, last)) {
-        return;
-    }
-    if (conf_would_lose_all_limits(last->conf, daemon->conf)) {
+    if (read_last_file_of_single_host(daemon, last) &&
+        conf_would_lose_all_limits(last->conf, daemon->conf)) {
         config_error_add(errors, daemon->config_path, CONF_LOSES_LIMITS);
-        return;
     }
-
-    daemon_pauses_peek(daemon, &overrides);
-    daemon_throttles_peek(daemon, &overrides);
-    if (conf_edit_would_forget(last->conf, daemon->conf, &overrides, why)) {
-        config_error_add(errors, daemon->config_path, "%s", why);
-    }
-    conf_changes_free(&overrides);
 }
 
 /* Open the segment of a single host, which workers create, too.
@@ -94,12 +79,12 @@ int daemon_restore_single_host(struct daemon *daemon, char *error, size_t error_
         const struct conf *last_good = daemon->last_good.restored ? daemon->conf : NULL;
         result = open_single_host_segment(daemon, last_good, error, error_size);
     }
-    conf_errors_free(&refusal);
-    config_version_free(&last);
-
     if (result == 0) {
-        daemon_pauses_restore(daemon);
+        daemon_pauses_restore(daemon, last.conf);
         daemon_users_restore_single_host(daemon);
     }
+
+    conf_errors_free(&refusal);
+    config_version_free(&last);
     return result;
 }

@@ -24,7 +24,10 @@ struct reach {
 static struct reach reach_of(const struct ruleset *rules, const struct ruleset_match *match) {
     struct name_parts name;
     struct compiled compiled;
-    if (match->by_sender || !name_split_counter(match->counter, &name)) {
+    struct counter_text written;
+    const bool is_found =
+        ruleset_has_renamed(rules) && ruleset_find_written_name(rules, match->counter, &written);
+    if (match->by_sender || !name_split_counter(is_found ? written.text : match->counter, &name)) {
         return (struct reach){0};
     }
 

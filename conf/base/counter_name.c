@@ -175,6 +175,61 @@ bool name_split_counter(const char *name, struct name_parts *out) {
     return out->option < CONF_OPTIONS && name[length] == '\0';
 }
 
+/* Append a part of a name, if it has that. `name` has room for all parts. @return its new end */
+static char *append_part(const char *name, char *end, const char *prefix, const char *part) {
+    if (part == NULL) {
+        return end;
+    }
+    end = stpcpy(end, end != name ? "," : "");
+    return stpcpy(stpcpy(end, prefix), part);
+}
+
+bool name_join_counter(const struct name_parts *parts, char out[SLOTSHARE_COUNTER_MAX + 1]) {
+    enum { PARTS = 5 }; /* with the suffix; none is longer than a whole name */
+    char name[PARTS * (SLOTSHARE_COUNTER_MAX + 1)];
+    const char *identity = parts->connection.binding;
+    const bool is_sender = identity != NULL && *identity == ',';
+    const bool is_address = identity != NULL && *identity == *ADDRESS_MARK;
+
+    char *end = append_part(name, name, "limit:", parts->limit);
+    end = append_part(name, end, first_part_prefix(SLOTSHARE_SCOPE_NONE, is_sender, is_address),
+                      is_sender || is_address ? identity + 1 : identity);
+    end = append_part(name, end, "domain:", parts->connection.domain);
+    end = append_part(name, end, "host:", parts->connection.host);
+    end = stpcpy(end, end == name ? "global" : "");
+    end = stpcpy(end, name_option[parts->option].suffix);
+
+    const bool fits = end - name <= SLOTSHARE_COUNTER_MAX;
+    (void)stpcpy(out, fits ? name : "");
+    return fits;
+}
+
+/* Return one part of a counter's name with another stem. */
+static const char *replace_part(const char *of_counter, const char *of_from, const char *of_to) {
+    if (of_to != NULL) {
+        return of_to;
+    }
+    return of_from == NULL ? of_counter : NULL;
+}
+
+bool name_replace_stem(const char *counter, const char *from, const char *to,
+                       char out[SLOTSHARE_COUNTER_MAX + 1]) {
+    struct name_parts parts;
+    struct name_parts old;
+    struct name_parts new;
+    if (!name_split_counter(counter, &parts) || !name_split_counter(from, &old) ||
+        !name_split_counter(to, &new)) {
+        return false;
+    }
+
+    struct slotshare_connection *names = &parts.connection;
+    parts.limit = new.limit;
+    names->binding = replace_part(names->binding, old.connection.binding, new.connection.binding);
+    names->domain = replace_part(names->domain, old.connection.domain, new.connection.domain);
+    names->host = replace_part(names->host, old.connection.host, new.connection.host);
+    return name_join_counter(&parts, out);
+}
+
 /* Is the name absent, or already in the form that `normalize` gives it? */
 static bool is_normalized(const char *name, size_t max,
                           int (*normalize)(const char *, char *, size_t)) {

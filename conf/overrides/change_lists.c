@@ -15,6 +15,7 @@
 #include "conf/base/array.h"
 #include "conf/base/parser.h"
 #include "conf/overrides/room.h"
+#include "conf/quota/renamed.h"
 
 /* A list of overrides stores no capacity: it is allocated up to the next multiple of this. */
 enum { CAPACITY_STEP = 32 };
@@ -25,6 +26,7 @@ size_t conf_overrides_rounded_capacity(uint32_t overrides) {
 
 void conf_changes_free(struct conf_changes *changes) {
     free(changes->override);
+    free(changes->renamed);
     *changes = (struct conf_changes){0};
 }
 
@@ -42,6 +44,11 @@ int conf_changes_copy(struct conf_changes *out, const struct conf_changes *from)
 
     *out = *from;
     out->override = override;
+    out->renamed = NULL;
+    if (!renamed_set(out, from->renamed)) {
+        conf_changes_free(out);
+        return -1;
+    }
     return 0;
 }
 

@@ -15,6 +15,7 @@
 
 #include <time.h>
 
+#include "conf/quota/renamed.h"
 #include "shm/limits/caps.h"
 
 /* The end time that marks an override in the ceiling as the cluster's, and not as a pause. */
@@ -83,5 +84,5 @@ bool local_pause_finish_edit(struct conf *conf, const struct conf_changes *clust
         }
     }
 
-    return conf_changes_apply(conf) == 0;
+    return renamed_set(&conf->changes, cluster_changes->renamed) && conf_changes_apply(conf) == 0;
 }

@@ -26,6 +26,7 @@
 #include <string.h>
 
 #include "conf/cluster/base_share.h"
+#include "shm/limits/written_names.h"
 #include "shm/table/counter.h"
 
 /* Raise the usage of a quota to at least `minimum`. The added events date from `since`. */
@@ -103,8 +104,14 @@ static bool counter_usage_was_stated_since(const struct control *control, uint32
     if (control->assumed.statements == 0) {
         return false;
     }
-    return counter_name(&control->handle->segment, index, name) >= 0 &&
-           control_usage_was_stated_since(&control->assumed, name, time);
+    if (counter_name(&control->handle->segment, index, name) < 0) {
+        return false;
+    }
+
+    /* A whole [limit] is stated by its written name. */
+    const struct counter_text written = counter_as_written(&control->handle->segment, name);
+    return control_usage_was_stated_since(&control->assumed, name, time) ||
+           control_usage_was_stated_since(&control->assumed, written.text, time);
 }
 
 static bool was_restored_from_checkpoint(const struct sample *sample, uint32_t generation) {

@@ -7,6 +7,7 @@
 #include <string.h>
 #include <time.h>
 
+#include "conf/quota/renamed.h"
 #include "conf/time/wall_clock.h"
 #include "shm/api/config_source.h"
 #include "shm/api/reload.h"
@@ -37,14 +38,16 @@ static bool put_active_overrides(struct conf_changes *changes, uint64_t now, str
     return true;
 }
 
-/* Give the configuration the overrides that are in force in the cluster's rule set.
+/* Give the configuration the overrides and renamed quotas of the cluster's rule set.
  * @return false: they are damaged, or there is no memory */
 static bool copy_active_overrides_to_config(const struct ruleset *rules, struct conf *conf) {
     const uint64_t now = (uint64_t)time(NULL);
     struct conf_changes changes = {0};
 
-    const bool is_copied =
-        ruleset_read_changes(rules, &changes) == 0 && put_active_overrides(&changes, now, conf);
+    const bool is_copied = ruleset_read_changes(rules, &changes) == 0 &&
+                           put_active_overrides(&changes, now, conf) &&
+                           renamed_set(&conf->changes, changes.renamed);
+    conf->changes.version += changes.renamed != NULL; /* version 0 is not written */
     conf_changes_free(&changes);
 
     return is_copied && conf_changes_apply(conf) == 0;

@@ -16,6 +16,7 @@
 #include "shm/control/demand.h"
 #include "shm/limits/caps.h"
 #include "shm/limits/excess.h"
+#include "shm/limits/written_names.h"
 #include "shm/table/capacity.h"
 #include "shm/table/counter.h"
 #include "shm/table/rate_window.h"
@@ -284,4 +285,21 @@ void control_set_contended(struct control *control, uint32_t index, bool contend
     if (counter != NULL) {
         atomic_store_explicit(&counter->contended, contended, memory_order_relaxed);
     }
+}
+
+/* A new member answers operators before it has a segment. */
+static const struct segment *segment_if_open(const struct control *control) {
+    return control->handle != NULL ? &control->handle->segment : NULL;
+}
+
+struct counter_text control_as_written(const struct control *control, const char *stored) {
+    return counter_as_written(segment_if_open(control), stored);
+}
+
+struct counter_text control_as_stored(const struct control *control, const char *written) {
+    return counter_as_stored(segment_if_open(control), written);
+}
+
+void control_throttle_as_written(const struct control *control, struct conf_override *throttle) {
+    throttle_as_written(segment_if_open(control), throttle);
 }

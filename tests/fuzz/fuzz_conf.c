@@ -7,6 +7,7 @@
 
 #include "conf/conf.h"
 #include "conf/parse/deleted_users.h"
+#include "conf/quota/edit.h"
 #include "conf/ruleset/ruleset.h"
 #include "tests/fuzz/input.h"
 
@@ -109,6 +110,27 @@ static void keep_user_numbers(const uint8_t *data, size_t size) {
     conf_free(conf);
 }
 
+/* The input is also a stored text, with runtime changes. It must compile, and be comparable. */
+static void load_as_stored(const uint8_t *data, size_t size) {
+    struct conf *conf = NULL;
+    struct ruleset rules = {NULL, 0};
+    struct quota_edit edit;
+    void *base = NULL;
+
+    if (conf_load_stored("fuzz.ini", (const char *)data, size, "mta1",
+                         conf_latest_defaults_version(), &conf, NULL) != 0) {
+        return;
+    }
+    must(ruleset_compile(conf, &base, &rules.size) == 0, "a stored text does not compile");
+    rules.base = base;
+    must(ruleset_check(&rules), "the renamed quotas have damaged the rules");
+    must(quota_edit_plan(conf, conf->changes.renamed, conf, &edit), "it cannot be edited");
+
+    quota_edit_free(&edit);
+    free(base);
+    conf_free(conf);
+}
+
 static void check_statement(const struct conf_statement *statement, void *data) {
     uint32_t *last_line = data;
     must(statement->line > *last_line, "a line is visited twice");
@@ -121,6 +143,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     uint32_t last_line = 0;
 
     keep_user_numbers(data, size);
+    load_as_stored(data, size);
     (void)conf_visit_statements((const char *)data, size, check_statement, &last_line);
     if (conf_load_text("fuzz.ini", (const char *)data, size, "mta1", &conf, &errors) != 0) {
         refused(conf, &errors);

@@ -173,6 +173,7 @@ static void add_live_throttles(struct listing *listing) {
             continue;
         }
 
+        control_throttle_as_written(daemon->control, &found.override);
         json_t *entry = daemon_audit_override_entry(daemon, throttle);
         if (back_off_is_provisional(throttle)) { /* the audit log has no entry for it */
             set_field(entry, "from", json_integer(throttle->lowered.goal));

@@ -209,6 +209,7 @@ static void add_wait_reasons_of_cluster(struct daemon *daemon, int32_t limit,
 /* Add "nodes" and "waits" to a reply, and "quota" if the counter is a rate limit.
  * @param counter  NULL: the sum of all counters */
 static void list_usage_by_node(struct daemon *daemon, const char *counter, json_t *reply) {
+    struct counter_text stored;
     json_t *nodes = json_array();
     json_t *waits = json_array();
     uint32_t nodes_with_demand = 0;
@@ -216,6 +217,8 @@ static void list_usage_by_node(struct daemon *daemon, const char *counter, json_
     struct ruleset_match match = {.limit = NO_LIMIT};
 
     if (counter != NULL && daemon->serving) {
+        stored = control_as_stored(daemon->control, counter);
+        counter = stored.text;
         const struct ruleset rules = control_rules(daemon->control);
         const bool known = ruleset_resolve_counter(&rules, counter, &match) == SLOTSHARE_OK;
         match = known ? match : (struct ruleset_match){.limit = NO_LIMIT};
@@ -258,13 +261,14 @@ json_t *daemon_nodes_json(void *daemon, const char *counter) {
 }
 
 struct usage_visit {
+    const struct daemon *daemon;
     void (*visit)(const char *counter, int in_use, void *arg);
     void *arg;
 };
 
 static void pass_usage_on(const char *name, const struct member_usage *usage, void *arg) {
     const struct usage_visit *to = arg;
-    to->visit(name, usage->in_use, to->arg);
+    to->visit(control_as_written(to->daemon->control, name).text, usage->in_use, to->arg);
 }
 
 void daemon_visit_usage(void *daemon, void (*visit)(const char *counter, int in_use, void *arg),
@@ -273,13 +277,14 @@ void daemon_visit_usage(void *daemon, void (*visit)(const char *counter, int in_
 
     daemon_each_member(self, member) {
         usage_visit_counters_of_member(self->totals, member->place, self->now, pass_usage_on,
-                                       &(struct usage_visit){visit, arg});
+                                       &(struct usage_visit){self, visit, arg});
     }
 }
 
 /* ---- from: the counters of one node ---- */
 
 struct listing {
+    const struct daemon *daemon;
     json_t *list;
     size_t left_out;
 };
@@ -292,7 +297,9 @@ static void add_counter_to_listing(const char *name, const struct member_usage *
         return;
     }
 
-    json_t *item = json_pack("{s:o}", "name", text_to_json_string(name));
+    json_t *item =
+        json_pack("{s:o}", "name",
+                  text_to_json_string(control_as_written(listing->daemon->control, name).text));
     add_usage_fields(item, usage);
     (void)json_array_append_new(listing->list, item);
 }
@@ -325,7 +332,7 @@ void admin_answer_node_counters(struct daemon *daemon, const json_t *request, js
         return;
     }
 
-    struct listing listing = {.list = json_array()};
+    struct listing listing = {.daemon = daemon, .list = json_array()};
     const struct node_usage node = read_node_usage(daemon, found, /* counter = */ NULL);
     usage_visit_counters_of_member(daemon->totals, found->member->place, daemon->now,
                                    add_counter_to_listing, &listing);

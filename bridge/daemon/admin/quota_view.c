@@ -270,7 +270,7 @@ json_t *quota_breakdown(struct daemon *daemon, const char *counter) {
         (daemon_coordinator(daemon) == 0 || core_has_minority_leader(daemon->core, daemon->now));
     /* clang-format off */
     return json_pack("{s:o, s:i, s:I, s:I, s:I, s:b, s:b, s:b, s:o}",
-        "counter", text_to_json_string(breakdown.match.counter),
+        "counter", text_to_json_string(control_as_written(daemon->control, counter).text),
         "limit", breakdown.match.limit,
         "sent", (json_int_t)(breakdown.counted - breakdown.assumed),
         "assumed", (json_int_t)breakdown.assumed,

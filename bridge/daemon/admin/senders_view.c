@@ -86,7 +86,8 @@ static json_t *gaps_json(const struct daemon *daemon) {
 /* Return the time by which more of a quota is free, in seconds since 1970; 0: unknown.
  * @param of_others  when the oldest event of another member stops counting, by daemon->now. That
  *                   says nothing if more than the limit is used. UINT64_MAX: unknown */
-static json_int_t find_more_at(struct daemon *daemon, const json_t *quota, uint64_t of_others) {
+static json_int_t find_more_at(struct daemon *daemon, const json_t *quota, const char *counter,
+                               uint64_t of_others) {
     const int64_t limit = field_number(quota, "limit");
     if (limit <= 0 || !field_is_true(quota, "stored")) {
         return 0;
@@ -95,8 +96,7 @@ static json_int_t find_more_at(struct daemon *daemon, const json_t *quota, uint6
     const int64_t excess = quota_used(quota) - limit;
     uint64_t left_ms = UINT64_MAX;
     uint32_t index;
-    if (control_counter_lookup(daemon->control, field_text(quota, "counter"), &index) ==
-        SLOTSHARE_OK) {
+    if (control_counter_lookup(daemon->control, counter, &index) == SLOTSHARE_OK) {
         left_ms = control_rate_expiry_ms(daemon->control, index, (uint32_t)MAX(excess, 0) + 1);
     }
     if (excess <= 0 && of_others != UINT64_MAX) {
@@ -107,7 +107,9 @@ static json_int_t find_more_at(struct daemon *daemon, const json_t *quota, uint6
     return left_ms != UINT64_MAX ? daemon_quota_expiry_time(left_ms) : 0;
 }
 
-static void add_counter(struct daemon *daemon, const char *counter, json_t *counters) {
+static void add_counter(struct daemon *daemon, const char *written, json_t *counters) {
+    const struct counter_text stored = control_as_stored(daemon->control, written);
+    const char *counter = stored.text;
     json_t *quota = quota_breakdown(daemon, counter);
     if (quota == NULL) {
         return; /* the limits no longer have it */
@@ -136,9 +138,9 @@ static void add_counter(struct daemon *daemon, const char *counter, json_t *coun
         }
     }
 
-    const json_int_t more_at = find_more_at(daemon, quota, first_expiry);
+    const json_int_t more_at = find_more_at(daemon, quota, counter, first_expiry);
     /* clang-format off */
-    set_field(counters, counter, json_pack("{s:o, s:o, s:b, s:I}",
+    set_field(counters, written, json_pack("{s:o, s:o, s:b, s:I}",
                                            "quota", quota,
                                            "hosts", hosts,
                                            "is_complete", is_complete,
@@ -149,6 +151,7 @@ static void add_counter(struct daemon *daemon, const char *counter, json_t *coun
 /* ---- the search ---- */
 
 struct search {
+    const struct control *control;
     struct ruleset rules;
     struct sender_ranking ranking;
 };
@@ -163,7 +166,7 @@ static bool counts_listed_senders(const struct ruleset *rules, const char *count
 
 /* The client knows which senders a [limit] lists, so here its name stands for them. */
 /* NOLINTNEXTLINE(readability-non-const-parameter): the type of a usage_visitor */
-static void rank_counter(const char *counter, int32_t used, uint64_t *unused, void *arg) {
+static void rank_counter(const char *stored, int32_t used, uint64_t *unused, void *arg) {
     struct search *search = arg;
     struct sender_ranking *ranking = &search->ranking;
 
@@ -172,10 +175,12 @@ static void rank_counter(const char *counter, int32_t used, uint64_t *unused, vo
         return;
     }
 
+    const struct counter_text written = control_as_written(search->control, stored);
+    const char *counter = written.text;
     if (counter_is_of_sender(counter)) {
         sender_ranking_offer(ranking, counter, used);
     } else if (sender_query_is_of_all(&ranking->query) &&
-               counts_listed_senders(&search->rules, counter)) {
+               counts_listed_senders(&search->rules, stored)) {
         char limit[SLOTSHARE_SENDER_MAX + 1];
         (void)snprintf(limit, sizeof limit, "%.*s", (int)strcspn(counter, ","), counter);
         sender_ranking_add(ranking, limit, counter, used);
@@ -188,7 +193,8 @@ void admin_answer_senders(struct daemon *daemon, const json_t *request, json_t *
         return;
     }
 
-    struct search search = {.rules = control_rules(daemon->control),
+    struct search search = {.control = daemon->control,
+                            .rules = control_rules(daemon->control),
                             .ranking.query = sender_query_read(request)};
     if (daemon->conf->clustered) { /* a single host has no usage table */
         usage_visit_cluster_sums(daemon->totals, (struct usage_table_range){0, USAGE_COUNTERS_MAX},

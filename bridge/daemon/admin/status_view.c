@@ -18,13 +18,20 @@
 
 enum { DRAINING_COUNTERS_MAX = 20 }; /* draining counters in one reply */
 
+struct draining {
+    const struct control *control;
+    json_t *list;
+};
+
 /* Append a counter that uses more than its pending share. @return nonzero: the list is full */
 static int add_draining_counter(const struct control_counter *counter, void *arg) {
-    json_t *list = arg;
+    const struct draining *draining = arg;
+    const struct counter_text name = control_as_written(draining->control, counter->name);
+    json_t *list = draining->list;
 
-    (void)json_array_append_new(list, json_pack("{s:o, s:i}", "counter",
-                                                text_to_json_string(counter->name), "in_use",
-                                                counter->in_use));
+    (void)json_array_append_new(list,
+                                json_pack("{s:o, s:i}", "counter", text_to_json_string(name.text),
+                                          "in_use", counter->in_use));
     return json_array_size(list) >= DRAINING_COUNTERS_MAX;
 }
 
@@ -38,8 +45,9 @@ static json_t *pending_config_json(struct daemon *daemon, const struct core_conf
                                   sizeof changes);
     }
     if (daemon->serving && !state->fits) {
-        control_each_counter_over_pending_share(daemon->control, add_draining_counter,
-                                                draining_counters);
+        control_each_counter_over_pending_share(
+            daemon->control, add_draining_counter,
+            &(struct draining){daemon->control, draining_counters});
     }
 
     /* clang-format off */

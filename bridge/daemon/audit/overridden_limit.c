@@ -22,7 +22,7 @@ static int32_t find_overridden_limit(const struct conf *conf, struct ruleset rul
     if (found != NULL && !override->is_raise) {
         return found->limit;
     }
-    if (rules.size > 0 && ruleset_resolve_counter(&rules, counter, &match) == SLOTSHARE_OK) {
+    if (rules.size > 0 && ruleset_resolve_written(&rules, counter, &match) == SLOTSHARE_OK) {
         return match.limit;
     }
     return LIMIT_UNKNOWN;

@@ -27,7 +27,7 @@ static void audit_override_set(struct daemon *daemon, const struct conf_override
 
     if (old != NULL && old->ms > daemon->now) {
         set_field(entry, "from", json_integer(old->limit));
-    } else if (ruleset_resolve_counter(&rules, field_text(entry, "counter"), &match) ==
+    } else if (ruleset_resolve_written(&rules, field_text(entry, "counter"), &match) ==
                    SLOTSHARE_OK &&
                match.base >= 0) {
         set_field(entry, "from", json_integer(match.base));

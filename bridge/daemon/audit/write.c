@@ -78,11 +78,12 @@ void daemon_audit_stated_usage(struct daemon *daemon, const struct ruleset_match
         return;
     }
 
-    json_t *fields = json_pack("{s:o, s:o, s:I}", "counter", text_to_json_string(quota->counter),
-                               "what", json_sprintf("%s stated as %d used", quota->counter, used),
-                               "until", (json_int_t)time(NULL) + quota->seconds);
+    const struct counter_text name = control_as_written(daemon->control, quota->counter);
+    json_t *fields = json_pack("{s:o, s:o, s:I}", "counter", text_to_json_string(name.text), "what",
+                               json_sprintf("%s stated as %d used", name.text, used), "until",
+                               (json_int_t)time(NULL) + quota->seconds);
     daemon_audit_set_author(fields, note);
-    daemon_audit_append_unstamped_entry(daemon, "quota", quota->counter, fields);
+    daemon_audit_append_unstamped_entry(daemon, "quota", name.text, fields);
 }
 
 void daemon_audit_pace(struct daemon *daemon, const struct slotshare_pace_stat *pace) {
@@ -108,7 +109,9 @@ void daemon_audit_throttle(struct daemon *daemon, const struct conf_override *th
         return;
     }
 
-    json_t *entry = daemon_audit_override_entry(daemon, throttle);
+    struct conf_override written = *throttle;
+    control_throttle_as_written(daemon->control, &written);
+    json_t *entry = daemon_audit_override_entry(daemon, &written);
     set_field(entry, "from", json_integer(throttle->lowered.before));
     daemon_audit_append_entry(daemon, entry);
 }
@@ -134,14 +137,14 @@ static void audit_operator_throttles(struct daemon *daemon, const struct attribu
     struct throttle_entry found;
 
     for (uint32_t next = 0; control_next_throttle(daemon->control, &next, &found);) {
-        struct conf_override section = found.override;
-        char target[CONF_SECTION_TEXT];
-
-        drop_counter_name(&section);
         if (!found.received) {
             daemon_audit_throttle(daemon, &found.override);
         }
 
+        control_throttle_as_written(daemon->control, &found.override);
+        struct conf_override section = found.override;
+        char target[CONF_SECTION_TEXT];
+        drop_counter_name(&section);
         if (was_just_cleared_here(&section, &found) &&
             daemon_audit_note_for_change(attribution, "clear",
                                          conf_override_format_target(&section, target)) != NULL) {

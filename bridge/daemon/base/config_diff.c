@@ -20,10 +20,10 @@
 #include "bridge/daemon/base/members.h"
 
 enum {
-    FILE_WAIT_MS = 20000,        /* wait so long for a file */
-    SEND_INTERVAL_MS = 2000,     /* minimum interval; each file is sent to all members */
-    TRIES_MAX = 3,               /* received texts to parse per difference */
-    FILE_SIZE_MAX = 1024 * 1024, /* a larger file is neither sent nor parsed */
+    FILE_WAIT_MS = 20000,            /* wait so long for a file */
+    SEND_INTERVAL_MS = 2000,         /* minimum interval; each file is sent to all members */
+    TRIES_MAX = 3,                   /* received texts to parse per difference */
+    FILE_SIZE_MAX = 3 * 1024 * 1024, /* a larger file is neither sent nor parsed */
 };
 
 /* Return whether the member's configuration was committed without this node, which was down then,

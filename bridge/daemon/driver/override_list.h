@@ -24,6 +24,10 @@ int daemon_add_changes_to_config(struct daemon *daemon, struct config_version *f
 /** Log that an override or a throttle has ended. */
 void daemon_log_override_ended(const struct daemon *daemon, const struct conf_override *override);
 
+/** The same for one that an edit ends, as a quota_edit_visitor. */
+void daemon_log_override_ended_by_file(struct conf_override *override, const char *why,
+                                       void *daemon);
+
 /** Return whether this node may make changes. A part of the cluster without a majority may not,
  * because its changes would conflict with those of the majority. */
 bool daemon_may_make_runtime_changes(const struct daemon *daemon);

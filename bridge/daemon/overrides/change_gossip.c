@@ -30,6 +30,7 @@
 #include "bridge/daemon/config/lower_limits.h"
 #include "bridge/daemon/config/propose.h"
 #include "bridge/daemon/driver/override_list.h"
+#include "bridge/daemon/driver/renames.h"
 #include "bridge/daemon/overrides/change_gossip.h"
 #include "bridge/daemon/overrides/timed_changes.h"
 #include "conf/time/hours.h"
@@ -385,13 +386,18 @@ void daemon_changes_receive(struct daemon *daemon, const struct member *member,
     } else if (size > 0) {
         problem = merge_member_changes(daemon, &received);
     }
+    if (size > 0 && problem == NULL && daemon_renames_learn(daemon, member, received.renamed)) {
+        propose_list_soon(daemon);
+        daemon->due.ceiling = true;
+    }
 
     conf_changes_free(&received);
     daemon_audit_receive(daemon, message->journal);
     if (problem == NULL) {
         /* If the lists still differ, the member lacks something of this one. */
         if (!daemon->due.list) {
-            daemon->due.list = message->sum != conf_changes_checksum(&changes->now);
+            daemon->due.list = message->sum != conf_changes_checksum(&changes->now) ||
+                               daemon_renames_are_needed_by(daemon, member);
         }
     } else if (log_rate_try_take_line(&changes->bad_rate, daemon->now, COMPLAIN_MS)) {
         log_event(daemon->log, LOG_LEVEL_WARNING, "changes_refused", "member", member->name,
@@ -410,7 +416,7 @@ static void gossip_runtime_changes(struct daemon *daemon) {
     char *text = NULL;
 
     changes->send_next = daemon->now + ANNOUNCE_MS;
-    if (daemon->due.list && daemon_changes_snapshot(daemon, &snapshot) == 0) {
+    if (daemon->due.list && daemon_changes_for_members(daemon, &snapshot) == 0) {
         text = conf_changes_serialize(&snapshot, /* all = */ true);
     }
 

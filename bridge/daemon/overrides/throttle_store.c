@@ -83,20 +83,6 @@ static bool parse_stored_throttles(const struct daemon *daemon, int loaded,
     return !is_of_earlier_segment || conf_changes_parse(saved->text, saved->size, out) == 0;
 }
 
-void daemon_throttles_peek(const struct daemon *daemon, struct conf_changes *out) {
-    struct state_saved saved = {0};
-    struct conf_changes list = {0};
-
-    if (state_load(daemon->state, STATE_THROTTLES, &saved, NULL, 0) == STATE_LOAD_OK &&
-        conf_changes_parse(saved.text, saved.size, &list) == 0) {
-        for (uint32_t i = 0; i < list.overrides; i++) {
-            (void)conf_override_put(out, &list.override[i]);
-        }
-    }
-    conf_changes_free(&list);
-    free(saved.whole);
-}
-
 void daemon_throttles_restore(struct daemon *daemon) {
     struct state_saved saved = {0};
     struct conf_changes list = {0};

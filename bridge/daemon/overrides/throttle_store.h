@@ -7,9 +7,6 @@
 /** Write the throttles to disk if one has changed, at most once a second. */
 void daemon_throttles_store(struct daemon *daemon);
 
-/** Add the stored throttles to a list, whichever segment has written them. */
-void daemon_throttles_peek(const struct daemon *daemon, struct conf_changes *out);
-
 /** Load the throttles that have not ended into a new segment. Call it before the node has a
  * session. */
 void daemon_throttles_restore(struct daemon *daemon);

@@ -149,7 +149,8 @@ static void add_assumed_usage_problem(struct daemon *daemon, enum control_cause 
     uint64_t left_ms = daemon_ms_until(daemon, end > 0 ? (uint64_t)end : 0);
     if (control_find_longest_assumed_usage(daemon->control, cause, &longest)) {
         (void)snprintf(example, sizeof example, ", such as %d of the %d that it counts of %s",
-                       longest.assumed.count, longest.in_use, longest.name);
+                       longest.assumed.count, longest.in_use,
+                       control_as_written(daemon->control, longest.name).text);
         left_ms = MAX(longest.assumed.left_ms, left_ms);
     }
     if (left_ms == 0) {

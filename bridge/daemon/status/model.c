@@ -211,6 +211,7 @@ static void list_throttles(struct daemon *daemon) {
         const int32_t limit = control_counter_limit(daemon->control, found.override.counter);
         if (throttle_is_effective(&found.override, limit)) {
             *copy = found.override;
+            control_throttle_as_written(daemon->control, copy);
             status->override[status->overrides++] = (struct override_status){
                 .override = copy, .throttle = true, .author = copy->lowered.node};
             copy++;

@@ -29,6 +29,7 @@
 #include "shm/api/views/explain_pace.h"
 #include "shm/api/views/explain_reason.h"
 #include "shm/limits/caps.h"
+#include "shm/limits/written_names.h"
 #include "shm/segment/liveness.h"
 #include "shm/table/capacity.h"
 #include "shm/table/counter.h"
@@ -165,7 +166,7 @@ static int explain_limit(struct question *question, const struct ruleset_match *
                                     .scope = match->scope,
                                     .seconds = match->seconds,
                                     .limit = caps_effective_limit(&setup)};
-    memcpy(out->counter, match->counter, (size_t)match->length + 1);
+    (void)stpcpy(out->counter, counter_as_written(segment, match->counter).text);
     const struct ruleset rules = segment_rules_of_generation(segment, question->rules_generation);
     ruleset_format_section_header(&rules, match, out->section);
     readonly_get_limit_details(segment, match, &setup, &detail);
@@ -245,8 +246,9 @@ static int explain_limit(struct question *question, const struct ruleset_match *
 /* ---- whole explanations ---- */
 
 /* Return whether a counter counts one MX host, and not several. */
-static bool counter_is_for_one_mx_host(const struct ruleset_match *match) {
-    return (match->parts & CONF_PART_HOST) && strstr(match->counter, "host:*.") == NULL;
+static bool counter_is_for_one_mx_host(const struct ruleset_match *match,
+                                       const struct slotshare_limit *limit) {
+    return (match->parts & CONF_PART_HOST) && strstr(limit->counter, "host:*.") == NULL;
 }
 
 /* Begin an explanation without limits. It admits, until a limit that is added refuses. */
@@ -304,7 +306,7 @@ static int add_limit_to_explanation(struct question *question, const struct rule
      * this one. */
     out->would_admit = out->would_admit && limit->would_admit;
     out->another_host =
-        out->another_host && (limit->would_admit || counter_is_for_one_mx_host(match));
+        out->another_host && (limit->would_admit || counter_is_for_one_mx_host(match, limit));
     out->count++;
     return SLOTSHARE_OK;
 }
@@ -326,8 +328,9 @@ static void add_priority_note(const struct question *question, struct slotshare_
         return;
     }
 
+    const struct counter_text stored = counter_as_stored(&question->view.segment, limit->counter);
     const bool goes_first = limit->limit > 0 && *question->binding != '\0' &&
-                            ruleset_binding_has_priority(&rules, limit->counter, question->binding);
+                            ruleset_binding_has_priority(&rules, stored.text, question->binding);
     (void)snprintf(out->reason + used, sizeof out->reason - used, "%s%s",
                    question->yields ? "; a binding that goes first is waiting" : "",
                    goes_first ? "; this binding goes first" : "");
@@ -426,13 +429,14 @@ static int explain_counter(slotshare *handle, const char *counter, uint32_t reci
     }
 
     readonly_open(handle, &question.view);
-    int result =
-        caps_resolve_counter(&question.view.segment, counter, &match, &question.rules_generation);
+    const struct segment *segment = &question.view.segment;
+    int result = caps_resolve_counter(segment, counter_as_stored(segment, counter).text, &match,
+                                      &question.rules_generation);
     if (result == SLOTSHARE_OK) {
         begin_explanation(&question.view, out);
         result = add_limit_to_explanation(&question, &match, out);
         finish_explanation(&question.view, &question.decisive, out);
-        out->another_host = counter_is_for_one_mx_host(&match);
+        out->another_host = counter_is_for_one_mx_host(&match, &out->counter[0]);
     }
     readonly_close(&question.view);
     return result;
@@ -477,7 +481,8 @@ static int look_up_limit_details(const struct segment *segment, const char *coun
         return explain_get_pace_details(segment, pace, out);
     }
 
-    int result = caps_resolve_counter(segment, counter, &match, &rules_generation);
+    int result = caps_resolve_counter(segment, counter_as_stored(segment, counter).text, &match,
+                                      &rules_generation);
     if (result == SLOTSHARE_OK) {
         result = caps_get_setup_from_match(segment, &match, rules_generation, &setup);
     }
@@ -487,7 +492,7 @@ static int look_up_limit_details(const struct segment *segment, const char *coun
 
     const struct ruleset rules = segment_rules_of_generation(segment, rules_generation);
     readonly_get_limit_details(segment, &match, &setup, out);
-    if (*binding != '\0' && ruleset_binding_has_priority(&rules, counter, binding)) {
+    if (*binding != '\0' && ruleset_binding_has_priority(&rules, match.counter, binding)) {
         out->flags |= SLOTSHARE_DETAIL_GOES_FIRST;
     }
 
@@ -565,7 +570,8 @@ int slotshare_refused(slotshare *handle, struct slotshare_explanation *out) {
         return SLOTSHARE_ESTALE;
     }
 
-    result = explain_counter(handle, name, self->full_recipients, out);
+    result = explain_counter(handle, counter_as_written(&handle->segment, name).text,
+                             self->full_recipients, out);
     return result == SLOTSHARE_ENAME ? SLOTSHARE_ESTALE : result;
 }
 

@@ -10,10 +10,12 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "conf/quota/renamed.h"
 #include "shm/api/handle.h"
 #include "shm/api/local_pause.h"
 #include "shm/api/reload.h"
 #include "shm/limits/caps.h"
+#include "shm/limits/written_names.h"
 #include "shm/table/throttle.h"
 
 /* Add the throttles that lower a limit now. One whose counter is that of a section is listed
@@ -29,6 +31,7 @@ static bool add_throttles_to_listing(const struct segment *segment, struct conf_
             continue;
         }
 
+        throttle_as_written(segment, &found.override);
         struct conf_override section = found.override;
         section.counter[0] = '\0';
         const bool use_section = conf_override_is_of_section(&found.override) &&
@@ -81,6 +84,7 @@ int slotshare_changes(slotshare *handle, char *out, size_t size) {
         return SLOTSHARE_EDAMAGED;
     }
 
+    (void)renamed_set(&changes, NULL); /* callers know only the written names */
     if (!segment_is_clustered(&handle->segment)) {
         reload_drop_expired_overrides(&changes);
     }

@@ -15,6 +15,7 @@
 #include "conf/overrides/pause_name.h"
 #include "shm/api/find_counters.h"
 #include "shm/api/pacing.h"
+#include "shm/limits/written_names.h"
 #include "shm/table/counter.h"
 #include "shm/table/rate_window.h"
 #include "shm/wait/rate_claim.h"
@@ -34,11 +35,13 @@ bool refusal_limit_has_room(const struct slotshare_limit *limit, uint32_t events
            (limit->in_use + (int)events <= limit->share && limit->retry_ms == 0);
 }
 
-static bool is_claimed(const struct segment *segment, const char *counter) {
+static bool is_claimed(const struct segment *segment, const char *written) {
+    const struct counter_text stored = counter_as_stored(segment, written);
     uint32_t index;
     uint32_t generation;
 
-    return counter_find(segment, counter, strlen(counter), &index, &generation) == SLOTSHARE_OK &&
+    return counter_find(segment, stored.text, strlen(stored.text), &index, &generation) ==
+               SLOTSHARE_OK &&
            rate_claim_capacity(&segment->counters[index]) > 0;
 }
 
@@ -112,7 +115,8 @@ enum slotshare_refusal refusal_of_explained_limit(const struct segment *segment,
         return SLOTSHARE_REFUSAL_PACE;
     }
 
-    if (caps_get_setup_and_rule(segment, limit->counter, &match, &setup)) {
+    if (caps_get_setup_and_rule(segment, counter_as_stored(segment, limit->counter).text, &match,
+                                &setup)) {
         refusal_find_facts(segment, &match, &setup, recipients, &facts);
     }
     facts.has_room = refusal_limit_has_room(limit, facts.events);

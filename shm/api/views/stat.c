@@ -24,6 +24,7 @@
 #include "shm/api/readonly_view.h"
 #include "shm/limits/caps.h"
 #include "shm/limits/excess.h"
+#include "shm/limits/written_names.h"
 #include "shm/segment/atomic_copy.h"
 #include "shm/segment/liveness.h"
 #include "shm/segment/lock.h"
@@ -173,14 +174,20 @@ static bool fill_counter_stat(const struct readonly_view *view, uint32_t index,
     const struct segment *segment = &view->segment;
     const struct counter *counter = &segment->counters[index];
     *out = (struct slotshare_counter_stat){.index = index};
-    if (!counter_is_live(counter) || counter_name(segment, index, out->name) < 0) {
+    char stored[SLOTSHARE_COUNTER_MAX + 1];
+    if (!counter_is_live(counter) || counter_name(segment, index, stored) < 0) {
         return false;
     }
 
     struct counter_setup setup;
     struct ruleset_match match;
-    (void)caps_get_setup_and_rule(segment, out->name, &match, &setup);
-    uint64_t cap = readonly_counter_cap(view, counter, out->name, &setup);
+    const bool has_rule = caps_get_setup_and_rule(segment, stored, &match, &setup);
+    if (!has_rule && strcmp(counter_as_stored(segment, stored).text, stored) != 0) {
+        return false; /* it is left over, and a renamed quota has its name now */
+    }
+
+    memcpy(out->name, counter_as_written(segment, stored).text, sizeof out->name);
+    uint64_t cap = readonly_counter_cap(view, counter, stored, &setup);
     out->scope = setup.scope;
     out->lowered = setup.reply[0] != '\0' || pacing_slows_counter(segment, out->name);
     readonly_get_limit_details(segment, &match, &setup, detail);

@@ -190,21 +190,18 @@ class Overrides(Case):
 
 
     def test_no_room(self):
-        """A file that leaves no room for an override is refused. One without limits leaves it without effect, and says so."""
+        """A file that leaves no room for an override ends it, and says so."""
         limits = "".join(f'[limit "{name}"]\nmax_outbound_connections = 9\n' for name in "abcdef")
         with Cluster(limits=limits, count=1) as cluster:
             node = cluster.nodes[0]
             self.override(node, "set", "--limit", "a", "5", "--for", "1h")
             self.assertNotIn("has no effect", node.ask("status")[1])
             node.write_config(cluster.config_of(node, limits + '[limit "g"]\nmax_outbound_connections = 9\n'))
-            code, _, errors = node.ask("reload")
-            self.assertEqual(code, REFUSED)
-            self.assertIn('would end the override of [limit "a"] (a connection would', errors)
-
-            node.write_config(cluster.config_of(node, "; none\n"))
-            self.assertEqual(node.ask("reload", "--no-limits", "--wait", "120")[0], 0)
-            wait_for("the log", lambda: node.says('event=override_without_effect of="[limit \\"a\\"]"'))
-            self.assertIn('the override of [limit "a"] has no effect since ', node.ask("status")[1])
+            code, out, _ = node.ask("reload", "--wait", "120")
+            self.assertEqual(code, 0)
+            self.assertIn('the override of [limit "a"] to 5 ends: a connection would', out)
+            wait_for("the log", lambda: node.says('event=override_ended of="[limit \\"a\\"]"'))
+            wait_for("its end", lambda: not node.status()["changes"]["overrides"])
 
 
 class AtTheSameTime(Case):

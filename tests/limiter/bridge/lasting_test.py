@@ -12,7 +12,6 @@ from kit.bridges import Cluster, wait_for
 from time_lapse import time_lapse
 
 HOST = "smtp.relay.example"
-REFUSED = 78
 FULL = 75
 OTHER = '[host "other.example"]\nconnections = 5\n'
 RELAY = f'[host "{HOST}"]\nmessage_rate = 5/day\n'
@@ -81,94 +80,6 @@ class HostCase(unittest.TestCase):
 
 
 class Quotas(HostCase):
-    def test_which_edits_are_refused(self):
-        senders = '[limit "%s"]\nsenders = %s\nmessage_rate = 5/day\n'
-        hosts = '[limit "%s"]\nhosts = %s\nmessage_rate = 5/day\n'
-        domains = hosts.replace("hosts", "domains")
-        shared = hosts % ("relay", f"{HOST} a.example")
-        scope = "[%s]\nmessage_rate = 5/day\n"
-        lifted = RELAY.replace("5/day", "-1")
-        of_all = scope % 'limit "all"'
-        self.begin(OTHER)
-        for before, after, status in (
-            (RELAY, RENAMED, REFUSED),
-            (RENAMED, RENAMED.replace('"relay"', '"provider"'), REFUSED),
-            (RENAMED, RENAMED + "count_per = sender\n", REFUSED),
-            (RENAMED, RENAMED.replace("message", "recipient"), REFUSED),
-            (RELAY, '[host "*.relay.example"]\nmessage_rate = 5/day\n', REFUSED),
-            (RELAY, "[global]\nmessage_rate = 5/day\n", REFUSED),
-            (RELAY, '[domain "relay.example"]\nmessage_rate = 5/day\n', REFUSED),
-            (RENAMED + "hours = Mon 00:00-00:01 UTC\n", RELAY + "hours = Mon 00:00-00:01 UTC\n", REFUSED),
-            (hosts % ("a", "a.example") + hosts % ("b", "b.example"), hosts % ("b", "a.example") + hosts % ("a", "b.example"), REFUSED),
-            (shared + hosts % ("b", "b.example"), RENAMED + hosts % ("b", "a.example b.example"), REFUSED),
-            (shared, RENAMED + hosts % ("a", "a.example"), REFUSED),
-            (RELAY + hosts % ("b", "b.example"), hosts % ("b", f"{HOST} b.example"), REFUSED),
-            (hosts % ("all", "*.example"), hosts % ("all", f"*.example !{HOST}") + RENAMED, REFUSED),
-            (hosts % ("all", f"!{HOST}") + shared, hosts % ("all", "!a.example") + hosts % ("relay", "a.example"), REFUSED),
-            (hosts % ("all", "*.example"), hosts % ("all", "a.example") + RENAMED, REFUSED),
-            (of_all, of_all + "hosts = a.example\n" + RENAMED, REFUSED),
-            (of_all + hosts % ("b", "b.example"), hosts % ("b", f"{HOST} b.example"), REFUSED),
-            (shared, hosts % ("relay", "a.example") + domains % ("b", HOST), REFUSED),
-            (domains % ("b", f"{HOST} b.example"), domains % ("b", "b.example") + RENAMED, REFUSED),
-            (of_all, of_all + RENAMED, 0),
-            (of_all + RENAMED, of_all + "hosts = a.example\n" + RENAMED, 0),
-            (shared, RENAMED + domains % ("b", "b.example"), REFUSED),  # a.example can be its MX host
-            (of_all, of_all + "domains = b.example\n" + domains % ("rest", "!b.example"), REFUSED),
-            (of_all, of_all + "domains = b.example\n" + RENAMED, REFUSED),
-            (shared + EACH, RENAMED + EACH + hosts % ("rest", f"!{HOST}"), REFUSED),
-            (shared, RENAMED + hosts.replace("hosts", "bindings") % ("b", "smtp"), REFUSED),
-            (scope % "global", scope % "global" + scope % 'domain "a.example"', REFUSED),
-            (scope % 'domain "*.example"', scope % 'domain "*.example"' + scope % 'domain "a.example"', REFUSED),
-            (scope % 'domain "a.example"', scope % 'domain "a.example"' + RELAY, REFUSED),
-            (scope % 'domain "a.example"', scope % 'domain "a.example"' + scope % "global", 0),
-            (scope % 'domain "a.example"', scope % 'domain "a.example"' + scope % 'domain "b.example"', 0),
-            (scope % "global", scope % "global" + RENAMED, 0),
-            (scope % "global", scope % "global" + lifted + RENAMED, REFUSED),
-            (scope % "global", scope % "global" + lifted + hosts % ("a", "a.example"), 0),
-            (scope % "global" + lifted, scope % "global" + RELAY, 0),
-            (EACH, RENAMED, 0),
-            (EACH, EACH + f"hosts = !{HOST}\n" + RENAMED, 0),
-            (hosts % ("a", "a.example") + hosts % ("b", "b.example c.example"),
-             hosts % ("a", "a.example d.example") + hosts % ("b", "b.example"), 0),
-            (shared, shared + hosts % ("a", "a.example"), 0),
-            (shared + hosts % ("a", "a.example"), RENAMED + hosts % ("a", "a.example"), 0),
-            (shared, RENAMED + EACH, 0),
-            (hosts % ("a", "a.example"), hosts % ("b", "b.example"), 0),
-            (senders % ("a", "alice"), senders % ("b", "bob"), 0),
-            (senders % ("a", "alice, bob") + senders % ("b", "carol"), senders % ("a", "alice") + senders % ("b", "bob, carol"), 0),
-            (RELAY, RELAY.replace("5/day", "9/week"), 0),
-            (RELAY.replace("day", "min"), RENAMED.replace("day", "min"), 0),
-            (RELAY, RENAMED.replace("message", "connection"), 0),
-            (RELAY + "enforce = no\n", RENAMED, 0),
-        ):
-            with self.subTest(before=before, after=after):
-                self.reload(OTHER)
-                self.reload(OTHER + before)
-                self.reload(OTHER + after, "--dry-run", status=status)
-                self.reload(OTHER + after, status=status)
-
-    def test_a_rename_takes_two_steps(self):
-        self.begin(RELAY)
-        send(self.node, 5)
-        self.assertIn('[limit "relay"]', self.reload(RENAMED, status=REFUSED))
-        self.assertFalse(leaves(self.node, wait=1))
-        self.reload(RELAY + RENAMED)
-        self.assertFalse(leaves(self.node, wait=1))
-        self.reload(RENAMED)
-        self.boot()
-        send(self.node, 1)
-        self.assertNotIn("file-refused", problems(self.node))
-
-    def test_a_quota_for_one_host_takes_two_steps(self):
-        general = "[global]\ncount_per = host\nmessage_rate = 5/day\n"
-        self.begin(general)
-        send(self.node, 5)
-        self.reload(general + RELAY, status=REFUSED)
-        self.reload(general + RENAMED)
-        self.assertFalse(leaves(self.node, wait=1))
-        self.reload(general + RENAMED + f'[host "{HOST}"]\nmessage_rate = -1\n')
-        send(self.node, 1)
-
     def test_a_sender_can_change_plans(self):
         plans = ('[limit "small"]\ncount_per = sender\nsenders = alice %s\nmessage_rate = 2/day\n'
                  '[limit "large"]\ncount_per = sender\nsenders = carol %s\nmessage_rate = 4/day\n')
@@ -181,7 +92,7 @@ class Quotas(HostCase):
         self.reload(plans % ("bob", ""))
         self.assertFalse(leaves(self.node, "--sender", "bob", wait=1))
 
-    def test_a_boot_does_not_load_what_a_reload_refuses(self):
+    def test_a_boot_does_what_a_reload_would(self):
         self.begin(RELAY)
         send(self.node, 5)
         for limits, is_worker_first in (RENAMED, False), (RENAMED, True), ("; cut off\n", False), ("; cut off\n", True):
@@ -193,8 +104,9 @@ class Quotas(HostCase):
                 self.node.start(found=False)
                 self.assertFalse(leaves(self.node, wait=1))
                 self.assertEqual(used(self.node), 5)
-                wait_for("the warning", lambda: "file-refused" in problems(self.node))
-        self.write(RELAY)
+                wait_for("the verdict", lambda limits=limits: ("file-refused" in problems(self.node)) == (limits != RENAMED))
+                wait_for("the record", lambda: "[limit" in Path(self.node.state, "mta1.recorded").read_text())
+        self.write(RENAMED)
         wait_for("its end", lambda: "file-refused" not in problems(self.node))
 
     @needs_time_lapse
@@ -279,21 +191,6 @@ class Overrides(HostCase):
             skip(7200)
             self.assertEqual([leaves(self.node, "--sender", sender) for sender in ("bob", "carol", "dave")], [True, False, True])
 
-    def test_no_file_ends_an_override(self):
-        for limits, names, stored in (OPEN, ("--limit", "relay"), "mta1.pauses"), (EACH, ("--sender", "bob"), "mta1.lowerings"):
-            with self.subTest(names=names):
-                self.begin(OTHER + limits)
-                self.type("override", "set", "0", *names, "--for", "1d")
-                wait_for("the disk", Path(self.node.state, stored).exists)
-                self.assertIn("would end the override", self.reload(OTHER, status=REFUSED))
-                self.boot()
-                wait_for("the warning", lambda: "file-refused" in problems(self.node))
-                self.assertFalse(leaves(self.node, "--sender", "bob", wait=1))
-
-                self.type("override", "clear", *names)
-                self.reload(OTHER)
-                self.assertTrue(leaves(self.node, "--sender", "bob"))
-
     def test_a_damaged_file_is_a_problem(self):
         self.begin(OTHER)
         stored = Path(self.node.state, "mta1.pauses")
@@ -314,57 +211,6 @@ class Overrides(HostCase):
         self.assertFalse(leaves(self.node, "--config", self.node.config))
         self.node.start(found=False)
         self.assertFalse(leaves(self.node))
-
-
-class Members(unittest.TestCase):
-    def begin(self, limits):
-        self.cluster = self.enterContext(Cluster(limits))
-        self.nodes = self.cluster.nodes
-        wait_for("sessions", lambda: all(node.status()["session"] for node in self.nodes))
-
-    def reload(self, nodes, limits, *options):
-        for node in nodes:
-            node.write_config(self.cluster.config_of(node, limits))
-        return [node.ask("reload", *options)[0] for node in nodes]
-
-    def test_neither_reloads_nor_boots_rename_a_quota(self):
-        for option in "message_rate", "outbound_throttle_messages":
-            with self.subTest(option=option):
-                self.begin(RELAY.replace("message_rate", option))
-                self.assertEqual(self.reload(self.nodes, RENAMED.replace("message_rate", option)), [REFUSED] * 3)
-                for node in self.nodes:
-                    node.kill(signal.SIGTERM)
-                    node.reboot()
-                    node.start()
-                for node in self.nodes:
-                    wait_for("the warning", lambda node=node: "file-refused" in problems(node))
-                    self.assertNotIn("pending", node.status())
-                    self.assertNotIn("limit:relay", explained(node))
-                    node.kill(signal.SIGTERM)
-
-    def test_a_member_that_has_missed_the_end_of_an_override_follows(self):
-        self.begin(OTHER + OPEN)
-        *others, late = self.nodes
-        wait_for("a coordinator", self.cluster.coordinator)
-        self.assertEqual(late.ask("override", "set", "relay", "1", "--for", "1d", "--wait", "120")[0], 0)
-        late.kill(signal.SIGTERM)
-        wait_for("the end of the override", lambda: others[0].ask("override", "clear", "relay", "--wait", "0")[0] in (0, FULL))
-        wait_for("the others know", lambda: not others[1].status()["changes"]["overrides"])
-        self.assertLessEqual(set(self.reload(others, OTHER, "--wait", "0")), {0, FULL})
-
-        late.write_config(self.cluster.config_of(late, OTHER))
-        late.start()
-        self.assertTrue(late.says("would end the override"))
-        wait_for("it follows", lambda: "file-refused" not in problems(late) and "limit:relay" not in explained(late))
-
-    def test_no_file_ends_an_override(self):
-        self.begin(OTHER + OPEN)
-        first = self.nodes[0]
-        wait_for("a coordinator", self.cluster.coordinator)
-        self.assertEqual(first.ask("override", "set", "relay", "0", "--for", "1d", "--wait", "120")[0], 0)
-        self.assertEqual(self.reload([first], OTHER, "--all"), [REFUSED])
-        self.assertEqual(first.ask("override", "clear", "relay", "--wait", "120")[0], 0)
-        self.assertEqual(self.reload([first], OTHER, "--all", "--wait", "120"), [0])
 
 
 if __name__ == "__main__":

@@ -328,16 +328,6 @@ class Limits(Case):
             a.ask("reload", "--wait", "0")  # its own file, which has not changed
             self.assertIn("12 -> 4", a.ask("status")[1])
 
-    def test_the_rename_of_a_quota_is_refused(self):
-        quota = '[limit "%s"]\nhosts = a.example\ncluster_outbound_throttle_messages = 500/1d\n'
-        with Cluster(count=1, start=False) as cluster:
-            node = cluster.nodes[0]
-            self.write([node], limit(12) + quota % "old")
-            node.start()
-            cluster.wait_sessions([cluster.worker(0)])
-            self.write([node], limit(12) + quota % "new")
-            self.assertIn("would count from 0", node.ask("reload", "--dry-run")[2])
-
     def test_settings_that_need_a_restart(self):
         with Cluster(count=1) as cluster:
             node = cluster.nodes[0]

@@ -1,0 +1,124 @@
+/* SPDX-License-Identifier: MIT */
+/* Choose the list of renamed quotas for a proposal, and gossip it: see renames.h. */
+#include "bridge/daemon/driver/renames.h"
+
+#include <stdlib.h>
+
+#include "bridge/daemon/driver/override_list.h"
+#include "conf/quota/edit.h"
+#include "conf/quota/renamed.h"
+
+static bool is_behind(const struct daemon *daemon) {
+    return daemon->changes.epoch_ahead > daemon->configs.epoch;
+}
+
+static bool continue_committed_quotas(const struct config_version *committed,
+                                      const struct config_version *file,
+                                      struct conf_changes *changes) {
+    const char *renamed = committed->conf->changes.renamed;
+    struct quota_edit edit;
+
+    if (config_version_same_file(committed, file)) {
+        return renamed_set(changes, renamed);
+    }
+
+    const bool is_done = quota_edit_plan(committed->conf, renamed, file->conf, &edit) &&
+                         quota_edit_apply(&edit, changes);
+    quota_edit_free(&edit);
+    return is_done;
+}
+
+int daemon_changes_for_file(const struct daemon *daemon, const struct config_version *file,
+                            struct conf_changes *out) {
+    const struct config_version *committed = &daemon->configs.committed;
+
+    bool is_done = daemon_changes_snapshot(daemon, out) == 0;
+    if (is_done && committed->conf != NULL) {
+        is_done = continue_committed_quotas(committed, file, out);
+    }
+    if (is_done && is_behind(daemon)) {
+        is_done = renamed_adopt_shared(out, daemon->changes.renamed_ahead);
+    }
+
+    if (!is_done) {
+        conf_changes_free(out);
+    }
+    return is_done ? 0 : -1;
+}
+
+static const char *latest_list(const struct daemon *daemon) {
+    const struct conf *latest = daemon_latest_config(daemon)->conf;
+    return latest != NULL ? latest->changes.renamed : NULL;
+}
+
+int daemon_changes_for_members(const struct daemon *daemon, struct conf_changes *out) {
+    if (daemon_changes_snapshot(daemon, out) != 0) {
+        return -1;
+    }
+    return renamed_set(out, latest_list(daemon)) ? 0 : -1;
+}
+
+void daemon_renames_commit(struct daemon *daemon) {
+    const struct configs *configs = &daemon->configs;
+    struct conf_changes *changes = &daemon->changes.now;
+
+    if (configs->committed.conf == NULL ||
+        config_version_same_file(&configs->committed, &configs->pending)) {
+        return;
+    }
+
+    const uint64_t before = conf_changes_checksum(changes);
+    if (!quota_edit_commit(configs->committed.conf, configs->pending.conf, changes,
+                           daemon_log_override_ended_by_file, daemon)) {
+        log_event(daemon->log, LOG_LEVEL_ERROR, "changes_not_loaded", "reason",
+                  "out of memory: the overrides of renamed quotas will be received from the other "
+                  "members",
+                  NULL);
+    }
+    (void)renamed_set(changes, NULL); /* each configuration has its own */
+    if (conf_changes_checksum(changes) != before) {
+        daemon->due.changes = true;
+    }
+}
+
+static uint64_t epoch_of_member(const struct daemon *daemon, const struct member *member) {
+    struct core_member_state state = {0};
+    (void)core_member_state(daemon->core, member->hash, &state);
+    return state.epoch;
+}
+
+bool daemon_renames_are_needed_by(const struct daemon *daemon, const struct member *member) {
+    /* An empty list counts, too: the member may see a rename in two edits that it has missed. */
+    return epoch_of_member(daemon, member) < daemon->configs.epoch;
+}
+
+bool daemon_renames_learn(struct daemon *daemon, const struct member *member, const char *list) {
+    struct changes *changes = &daemon->changes;
+    const uint64_t epoch = epoch_of_member(daemon, member);
+    const char *text = list != NULL ? list : "";
+
+    if (epoch <= daemon->configs.epoch || epoch < changes->epoch_ahead) {
+        return false;
+    }
+    if (is_behind(daemon) && strcmp(changes->renamed_ahead, text) == 0) {
+        changes->epoch_ahead = epoch;
+        return false;
+    }
+
+    char *copy = strdup(text);
+    if (copy == NULL) {
+        return false;
+    }
+    free(changes->renamed_ahead);
+    changes->renamed_ahead = copy;
+    changes->epoch_ahead = epoch;
+    return true;
+}
+
+void daemon_renames_begin_with(struct daemon *daemon, const char *list) {
+    struct conf_changes *changes = &daemon->changes.now;
+
+    if (list != NULL && renamed_set(changes, list) && changes->version == 0) {
+        changes->version = 1; /* or the list would not be written */
+    }
+}
