@@ -22,6 +22,7 @@
 struct plan {
     struct quota_edit *edit;
     char **stored;        /* for each of current->limit, its stem in the list; NULL: it has none */
+    bool *is_successor;   /* for each of next->limit */
     struct stems chosen;  /* of steps 1 and 2 */
     struct stems renamed; /* in either list. While both files are in force, so are both lists */
 };
@@ -76,13 +77,31 @@ static bool continue_limit(struct plan *plan, const struct conf_limit *old,
     return choose_stem(plan, limit, stored_stem(plan, old, buffer));
 }
 
+static bool mark_successors(struct plan *plan) {
+    const struct quota_edit *edit = plan->edit;
+
+    plan->is_successor = calloc(edit->next->limits + 1, sizeof *plan->is_successor);
+    for (size_t i = 0; plan->is_successor != NULL && i < edit->current->limits; i++) {
+        if (edit->successor[i] != NULL) {
+            plan->is_successor[edit->successor[i] - edit->next->limit] = true;
+        }
+    }
+    return plan->is_successor != NULL;
+}
+
 static bool keep_stems(struct plan *plan) {
-    const struct conf *next = plan->edit->next;
+    const struct quota_edit *edit = plan->edit;
+    const struct conf *next = edit->next;
 
     for (const struct conf_limit *limit = next->limit; limit < next->limit + next->limits;
          limit++) {
-        const struct conf_limit *old = quota_find_in_section(plan->edit->current, limit);
-        const bool stays = conf_is_rate_of_file(limit) && old != NULL &&
+        const struct conf_limit *old = quota_find_in_section(edit->current, limit);
+        if (!conf_is_rate_of_file(limit) || old == NULL) {
+            continue;
+        }
+
+        const bool stays = edit->successor[old - edit->current->limit] == NULL &&
+                           !plan->is_successor[limit - next->limit] &&
                            renamed_dividing_parts(old) == renamed_dividing_parts(limit);
         if (stays && !continue_limit(plan, old, limit)) {
             return false;
@@ -153,13 +172,15 @@ bool quota_edit_plan(const struct conf *current, const char *renamed, const stru
     struct plan plan = {.edit = out, .stored = calloc(current->limits + 1, sizeof(char *))};
 
     const bool is_done = out->successor != NULL && out->continues != NULL && plan.stored != NULL &&
-                         read_former_list(&plan, renamed) && keep_stems(&plan) &&
-                         pass_stems_to_successors(&plan) && give_stems_to_new_limits(&plan);
+                         read_former_list(&plan, renamed) && mark_successors(&plan) &&
+                         keep_stems(&plan) && pass_stems_to_successors(&plan) &&
+                         give_stems_to_new_limits(&plan);
 
     for (size_t i = 0; plan.stored != NULL && i < current->limits; i++) {
         free(plan.stored[i]);
     }
     free(plan.stored);
+    free(plan.is_successor);
     stems_free(&plan.chosen);
     stems_free(&plan.renamed);
     return is_done;

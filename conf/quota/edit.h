@@ -25,7 +25,7 @@ bool quota_edit_plan(const struct conf *current, const char *renamed, const stru
 void quota_edit_free(struct quota_edit *edit);
 
 /** Give runtime changes the new list of renamed quotas, and move their overrides to the new names.
- * Repeating this changes nothing. @return false: no memory */
+ * @return false: no memory */
 bool quota_edit_apply(const struct quota_edit *edit, struct conf_changes *changes);
 
 /** @param why  a clause about the new file */

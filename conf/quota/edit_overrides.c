@@ -14,6 +14,7 @@
 #include "conf/overrides/pause.h"
 #include "conf/quota/edit.h"
 #include "conf/quota/renamed.h"
+#include "conf/quota/successors.h"
 
 static bool is_live_override_of_operator(const struct conf_override *override) {
     return !override->over && !conf_override_is_back_off(override) &&
@@ -43,18 +44,32 @@ static const struct conf_limit *successor_of_whole_limit(const struct quota_edit
     return successor;
 }
 
+/* A member can receive another's move before its own commit. If the override's name now belongs to
+ * another quota, it must not move on with that one. So there, only a committed override moves. */
+static bool has_moved_already(const struct quota_edit *edit, const struct conf_override *override) {
+    const struct conf_limit section = conf_override_to_limit(override);
+    if (!edit->current->clustered || quota_find_in_section(edit->next, &section) == NULL) {
+        return false;
+    }
+
+    const struct conf_override *committed = conf_override_find(&edit->current->changes, override);
+    return committed == NULL || conf_stamp_compare(&committed->last, &override->last) != 0;
+}
+
 /* Give an override the names that it has after the edit. @return false: they stay */
 static bool follow_quota(const struct quota_edit *edit, struct conf_override *override) {
     const struct conf_limit section = conf_override_to_limit(override);
     const struct conf_limit *successor = successor_of(edit, &section);
+    const bool is_of_section = override->counter[0] == '\0';
 
-    if (override->counter[0] == '\0') {
-        if (successor == NULL && section.scope == SLOTSHARE_SCOPE_LIMIT) {
-            successor = successor_of_whole_limit(edit, section);
-        }
-        if (successor == NULL) {
-            return false;
-        }
+    if (successor == NULL && is_of_section && section.scope == SLOTSHARE_SCOPE_LIMIT) {
+        successor = successor_of_whole_limit(edit, section);
+    }
+    if (successor == NULL || has_moved_already(edit, override)) {
+        return false;
+    }
+
+    if (is_of_section) {
         override->scope = successor->scope;
         memcpy(override->binding, successor->binding, sizeof override->binding);
         memcpy(override->name, successor->name, sizeof override->name);
@@ -64,44 +79,50 @@ static bool follow_quota(const struct quota_edit *edit, struct conf_override *ov
     char from[SLOTSHARE_COUNTER_MAX + 1];
     char to[SLOTSHARE_COUNTER_MAX + 1];
     char counter[SLOTSHARE_COUNTER_MAX + 1];
-    if (successor == NULL) {
-        return false;
-    }
     renamed_name_stem(&section, from);
     renamed_name_stem(successor, to);
     return name_replace_stem(override->counter, from, to, counter) &&
            conf_override_set_counter(override, counter);
 }
 
-/* @return false: no memory */
-static bool move_override(const struct conf_override *old, struct conf_override moved,
-                          struct conf_changes *changes) {
-    const struct conf_override *rival = conf_override_find(changes, &moved);
-    const bool is_superseded =
-        rival != NULL && !rival->over && conf_stamp_compare(&rival->last, &old->last) > 0;
+/* End the overrides that move, and list them under their new names. @return false: no memory */
+static bool take_out_moving_overrides(const struct quota_edit *edit, struct conf_changes *changes,
+                                      struct conf_changes *out) {
+    for (uint32_t i = 0; i < changes->overrides; i++) {
+        struct conf_override moved = changes->override[i];
+        if (!is_live_override_of_operator(&moved) || !follow_quota(edit, &moved)) {
+            continue;
+        }
 
-    /* It must win against the tombstone that it has left under this name in an earlier edit. */
-    moved.last.version = MAX(old->last.version, rival != NULL ? rival->last.version : 0) + 1;
-    conf_override_find(changes, old)->over = true;
-    if (is_superseded) {
-        return true;
+        changes->override[i].over = true;
+        if (conf_override_put(out, &moved) == NULL) {
+            return false;
+        }
+    }
+    return true;
+}
+
+/* @return false: no memory */
+static bool put_moved_override(struct conf_override moved, struct conf_changes *changes) {
+    const struct conf_override *rival = conf_override_find(changes, &moved);
+    if (rival != NULL && !rival->over && conf_stamp_compare(&rival->last, &moved.last) > 0) {
+        return true; /* an operator has used the new name since */
     }
 
+    /* It must also win against a tombstone of that name. */
+    moved.last.version = MAX(moved.last.version, rival != NULL ? rival->last.version : 0) + 1;
     changes->version = MAX(changes->version, moved.last.version);
     return conf_override_put(changes, &moved) != NULL;
 }
 
 bool quota_edit_apply(const struct quota_edit *edit, struct conf_changes *changes) {
-    struct conf_changes before;
-    bool is_done = conf_changes_copy(&before, changes) == 0;
+    struct conf_changes moved = {0};
+    bool is_done = take_out_moving_overrides(edit, changes, &moved);
 
-    for (uint32_t i = 0; is_done && i < before.overrides; i++) {
-        struct conf_override moved = before.override[i];
-        if (is_live_override_of_operator(&moved) && follow_quota(edit, &moved)) {
-            is_done = move_override(&before.override[i], moved, changes);
-        }
+    for (uint32_t i = 0; is_done && i < moved.overrides; i++) {
+        is_done = put_moved_override(moved.override[i], changes);
     }
-    conf_changes_free(&before);
+    conf_changes_free(&moved);
 
     if (edit->list.renamed != NULL && changes->version == 0) {
         changes->version = 1; /* or the list would not be written */

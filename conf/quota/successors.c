@@ -92,6 +92,29 @@ static unsigned kinds_of_names(const struct names *names, const struct names *al
     return kinds;
 }
 
+/* Return whether two quotas list names of one kind, and none of those in common. Two customers of
+ * one relay share its name, but no mail. */
+static bool are_disjoint(const struct names *a, const struct names *b) {
+    const unsigned of_both = kinds_of_names(a, /* also = */ NULL) & kinds_of_names(b, NULL);
+    return kinds_of_names(a, b) != of_both;
+}
+
+/* Return whether `other` has this quota in the same section. It may have given that section to
+ * another one, as when two names are swapped. */
+static bool stays_in_section(const struct conf *conf, const struct conf_limit *limit,
+                             const struct conf *other) {
+    const struct conf_limit *same = quota_find_in_section(other, limit);
+    struct names ours;
+    struct names theirs;
+    if (same == NULL || renamed_dividing_parts(same) != renamed_dividing_parts(limit)) {
+        return false;
+    }
+
+    read_names(conf, limit, &ours);
+    read_names(other, same, &theirs);
+    return !are_disjoint(&ours, &theirs);
+}
+
 /* ---- keys ---- */
 
 struct key {
@@ -141,7 +164,7 @@ static int compare_keys(const void *left, const void *right) {
 static bool list_keys(const struct conf *conf, const struct conf *other, struct keys *out) {
     for (size_t i = 0; i < conf->limits; i++) {
         const struct conf_limit *limit = &conf->limit[i];
-        if (conf_is_quota_of_file(limit) && quota_find_in_section(other, limit) == NULL &&
+        if (conf_is_quota_of_file(limit) && !stays_in_section(conf, limit, other) &&
             !add_keys_of_quota(out, conf, limit)) {
             return false;
         }
@@ -238,15 +261,12 @@ static unsigned rank_of_pair(const struct conf *current, const struct conf *next
     read_names(current, pair->removed, &before);
     read_names(next, pair->added, &after);
 
-    /* Two customers of one relay share its name, but no mail. */
-    const unsigned kinds_before = kinds_of_names(&before, /* also = */ NULL);
-    const unsigned kinds_after = kinds_of_names(&after, /* also = */ NULL);
-    if (kinds_of_names(&before, &after) != (kinds_before & kinds_after)) {
+    if (are_disjoint(&before, &after)) {
         return RANK_NONE;
     }
 
     unsigned rank = RANK_POSSIBLE;
-    if (kinds_before == kinds_after) {
+    if (kinds_of_names(&before, /* also = */ NULL) == kinds_of_names(&after, NULL)) {
         rank |= SAME_KINDS;
     }
     if (hash_of_all_names(&before) == hash_of_all_names(&after)) {

@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* Put the plan of an edit (conf/quota/edit.h) into words: see edit_effects.h. */
+/* Put the plan of an edit (conf/quota/edit.h), or its refusal, into words: see edit_effects.h. */
 #include "tools/slotshare/edit_effects.h"
 
+#include <limits.h>
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -12,6 +13,8 @@
 #include "include/private/pauses.h"
 #include "shm/monitor/snapshot.h"
 #include "tools/lib/print.h"
+#include "tools/slotshare/commands.h"
+#include "tools/slotshare/config_file.h"
 #include "tools/slotshare/override_list.h"
 
 enum { QUOTAS_NAMED = 20 }; /* of each kind; the others are only counted */
@@ -131,4 +134,60 @@ char *describe_effects_of_edit(const struct bridge_client *client, const struct 
         return NULL;
     }
     return text;
+}
+
+/* ---- what a reload would refuse ---- */
+
+static bool is_file_in_force(const struct bridge_client *client, const char *path) {
+    char in_force[PATH_MAX];
+    char real_in_force[PATH_MAX];
+    char real[PATH_MAX];
+
+    config_file_find_active(client, in_force, sizeof in_force);
+    return realpath(in_force, real_in_force) != NULL && realpath(path, real) != NULL &&
+           strcmp(real_in_force, real) == 0;
+}
+
+static void warn_of_refusal(const char *reason) {
+    print_line(stderr, "warning: 'slotshare reload' would refuse this: %s", reason);
+}
+
+static void try_reload_of_single_host(const struct bridge_client *client, const char *path) {
+    struct segment_reader reader = {.name = client->name, .directory = client->directory};
+    struct slotshare_segment_stat stat;
+    char reason[ERROR_TEXT_SIZE];
+
+    if (segment_reader_stat(&reader, &stat) == SLOTSHARE_OK &&
+        slotshare_reload_with(reader.handle, path, SLOTSHARE_RELOAD_DRY_RUN, reason,
+                              sizeof reason) == SLOTSHARE_ECONFIG) {
+        warn_of_refusal(reason);
+    }
+    segment_reader_close(&reader);
+}
+
+static void try_reload_of_member(const struct bridge_client *client) {
+    json_t *answer =
+        bridge_ask_quietly(client->path, json_pack("{s:s}", "command", "reload-dry-run"));
+    const json_t *reasons = json_object_get(answer, "errors");
+
+    /* A refusal of the request itself, as for lack of rights, has no "file". */
+    for (size_t i = 0; *field_text(answer, "file") != '\0' && i < json_array_size(reasons); i++) {
+        const char *reason = json_string_value(json_array_get(reasons, i));
+        warn_of_refusal(reason != NULL ? reason : "?");
+    }
+    json_decref(answer);
+}
+
+void warn_if_reload_would_refuse(const struct command *command, const struct conf *file) {
+    struct bridge_client client = {.name = file->segment, .directory = file->directory};
+
+    bridge_client_init(&client, command);
+    if (!is_file_in_force(&client, file->file) || client.is_single_host == file->clustered) {
+        return; /* a draft, or a host that is about to join or leave a cluster */
+    }
+    if (client.is_single_host) {
+        try_reload_of_single_host(&client, file->file);
+    } else {
+        try_reload_of_member(&client);
+    }
 }

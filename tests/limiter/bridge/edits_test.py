@@ -9,6 +9,7 @@ import json
 import os
 import random
 import signal
+import subprocess
 import unittest
 import urllib.request
 from pathlib import Path
@@ -141,19 +142,41 @@ class SingleHost(Site):
         self.override("clear", "--sender", "eve")
         self.send(1, sender="eve")
 
+    def test_two_names_are_swapped(self):
+        def plans(of_bob, of_eve):
+            return each(of_bob, "senders = bob") + each(of_eve, "senders = eve")
+        self.begin(plans("basic", "pro"))
+        self.send(5)
+        self.override("set", "8", "--sender", "bob", "--for", "1h")
+        self.override("set", "1", "--limit", "pro", "--rate", "messages", "--for", "1h")
+        self.reload(plans("pro", "basic"))
+        self.assert_rest(3)
+        self.assert_rest(1, sender="eve")
+
     def test_each_override_that_ends_is_named(self):
-        customers = [f"c{number}" for number in range(7)]
+        customers = [f"c{number}@shop.example" for number in range(7)]
         self.begin(each("each"))
         for customer in customers:
-            self.override("set", "8", "--sender", customer, "--for", "1h")
+            self.override("set", "8", "--sender", f"login:{customer}", "--for", "1h")
         answer = self.reload(each("each", "senders = " + " ".join(f"!{customer}" for customer in customers[1:])))
         self.assertEqual([customer for customer in customers if f"sender:{customer},messages to 8 ends" in answer], customers[1:])
         wait_for("their end", lambda: len(json.loads(self.type("override", "list", "--json"))["overrides"]) == 1)
 
+    def test_check_says_what_reload_would_refuse(self):
+        def check():
+            return subprocess.run([self.first.slotshare, "check", self.first.config], capture_output=True, text=True, check=True).stderr
+        self.begin(limit("old"))
+        self.write(limit("new"))
+        self.assertNotIn("would refuse", check())
+        text = Path(self.first.config).read_text()
+        self.first.write_config(text[:text.index(OTHER)])
+        self.assertRegex(check(), "would refuse this: .* sets no limits")
+
     def answers(self):
         commands = (("explain", "--host", HOST, "--sender", "bob", "--json"), ("explain", "limit:newrelay,messages"), ("sender", "bob"),
-                    ("sender", "--json"), ("status",), ("status", "--json"), ("override", "list", "--json"))
+                    ("sender", "--json"), ("status",), ("override", "list", "--json"))
         found = {" ".join(words): "".join(self.first.ask(*words)[1:]) for words in commands}
+        found["problems"] = json.dumps(self.first.status()["trouble"])
         found["shmstat"] = json.dumps(self.first.stat()["counters"])
         browser = urllib.request.build_opener(urllib.request.ProxyHandler({}))
         for path in "metrics", "page.json", "page.json?counter=limit:newrelay,messages", "senders.json?name=bob":
@@ -172,11 +195,9 @@ class SingleHost(Site):
             return {row["counter"]: row["cluster_in_use"] for row in found if "limit:" in row["counter"]}
         wait_for("the whole usage", lambda: usage() == {"limit:newrelay,messages": 4, "limit:newplan,sender:bob,messages": 4})
         self.send(1)
-        self.assertFalse(self.leaves(self.first, 0.3))
-        wait_for("new metrics", lambda: "limit:newplan,sender:bob,messages" in self.answers()["metrics"])
-        for name, answer in self.answers().items():
-            self.assertNotIn("former", answer, name)
-            self.assertIn("new" if name != "status" else "", answer, name)
+        wait_for("the problem", lambda: not self.leaves(self.first, 0.3) and "limit:newplan,sender:bob,messages" in self.answers()["problems"])
+        wait_for("no old problem", lambda: "former" not in self.answers()["problems"])
+        self.assertEqual({name: answer for name, answer in self.answers().items() if "new" not in answer or "former" in answer}, {})
 
         self.assertIn("limit:newrelay,messages: 8 of 9 used", self.type("quota", "set-used", "limit:newrelay,messages", "8"))
         self.assert_rest(1, sender="eve")
@@ -254,7 +275,7 @@ class Quota:
 class Drawn(Site):
     def edit(self, draw):
         """Change each quota in some way. A quota that is removed and comes back within its window can find its usage again, so the
-        names of those are not drawn again. Those that a rename has left are, but not in the same edit: one name is one quota."""
+        names of those are not drawn again. Those that a rename has left are."""
         free = [name for name in NAMES if name not in self.retired and name not in [quota.name for quota in self.quotas]]
         draw.shuffle(free)
         for position, quota in enumerate(self.quotas):

@@ -46,6 +46,10 @@ TEST(which_quotas_continue) {
         {HOST "count_per = address\n" DAY, RELAY("b") "count_per = address\n", "mx.example>b "},
         {LIMIT("a", "count_per = sender\n" DAY),
          LIMIT("b", "count_per = sender\nsenders = !x\n" DAY), "a>b "},
+        /* a name that another quota takes over */
+        {RELAY("a") LIMIT("b", "hosts = b.example\n" DAY),
+         RELAY("b") LIMIT("a", "hosts = b.example\n" DAY), "b>a a>b "},
+        {RELAY("a"), RELAY("b") LIMIT("a", "hosts = b.example\n" DAY), "a>b "},
         /* the best of several */
         {LIMIT("a", HOUR) LIMIT("b", DAY), LIMIT("c", DAY) LIMIT("d", HOUR), "b>c a>d "},
         {RELAY("a"), RELAY("b") "senders = bob\n" RELAY("c") "senders = !bob\n", "a>c "},

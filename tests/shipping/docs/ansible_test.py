@@ -105,6 +105,12 @@ class Playbook(unittest.TestCase):
         self.add_host()
         self.converge(20, "-e", "batch=1")
 
+        # A file that is written, but not loaded, must not pass on the next run.
+        (self.directory / "limits.ini").write_text("; cut off\n")
+        for _ in range(2):
+            with self.assertRaisesRegex(AssertionError, "sets no limits"):
+                self.play()
+
 
 if __name__ == "__main__":
     if shutil.which("ansible-playbook") is None:

@@ -26,6 +26,7 @@
 #include "shm/util/text.h"
 #include "tools/slotshare/commands.h"
 #include "tools/slotshare/config_file.h"
+#include "tools/slotshare/edit_effects.h"
 #include "tools/slotshare/ineffective.h"
 #include "tools/slotshare/limit_words.h"
 
@@ -300,6 +301,7 @@ static int run_check(const struct command *self, int argc, char **argv) {
     if (!settings.bridge && !settings.cluster) {
         warn_of_ineffective_limits(conf);
         warn_of_rate_delays();
+        warn_if_reload_would_refuse(self, conf);
     }
     if (status != EX_OK) {
         goto done;
@@ -328,8 +330,9 @@ const struct command command_check = {
         "Prints all errors on standard error, as 'file:line: message'. If there are none,\n"
         "prints a summary on standard output, and then each limit in words. Prints a warning for\n"
         "each valid line that looks like a mistake, for a warm-up that has ended, and for a\n"
-        "relayhost or _rate_delay of Postfix that defeats a limit. The default FILE is\n"
-        "/etc/slotshare/slotshare.ini, or else the same below /usr/local.\n"
+        "relayhost or _rate_delay of Postfix that defeats a limit. It also warns if the host's own\n"
+        "file cannot follow what is in force. The default FILE is /etc/slotshare/slotshare.ini, or\n"
+        "else the same below /usr/local.\n"
         "\n"
         "With --bridge or --cluster, hours that close some mail for good are printed, but do not\n"
         "change the exit status, because a host still starts with such a file.",
