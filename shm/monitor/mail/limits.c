@@ -47,6 +47,24 @@ struct slotshare_detail limits_read_details(slotshare *handle, const struct slot
     return detail;
 }
 
+const struct bound *limits_find_too_small(const struct limits_view *limits, unsigned recipients) {
+    const struct bound *smallest = NULL;
+
+    for (const struct bound *bound = limits->bound; bound < limits->bound + limits->count;
+         bound++) {
+        if (bound->limit > 0 && bound_cost_of_message(bound, recipients) > bound->limit) {
+            recipients = (unsigned)bound->limit;
+            smallest = bound;
+        }
+    }
+    return smallest;
+}
+
+unsigned limits_max_recipients(const struct limits_view *limits, unsigned recipients) {
+    const struct bound *smallest = limits_find_too_small(limits, recipients);
+    return smallest != NULL ? (unsigned)smallest->limit : recipients;
+}
+
 bool limits_any_applies(const struct slotshare_explanation *why) {
     for (uint32_t i = 0; i < why->count; i++) {
         if (why->counter[i].limit != SLOTSHARE_UNLIMITED) {

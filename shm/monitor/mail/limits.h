@@ -145,3 +145,10 @@ bool limits_have_section(const struct slotshare_explanation *why, const char *se
  * @param common  the limits of the same binding for an arbitrary receiver */
 bool limit_names_receiver(const struct slotshare_limit *limit,
                           const struct slotshare_explanation *common);
+
+/** Return the smallest limit that never admits so many recipients at once; NULL: none. A limit of 0
+ * is meant to stop mail, and is left out. */
+const struct bound *limits_find_too_small(const struct limits_view *limits, unsigned recipients);
+
+/** Return the number of that limit, or else `recipients`. */
+unsigned limits_max_recipients(const struct limits_view *limits, unsigned recipients);
