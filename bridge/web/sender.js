@@ -5,7 +5,8 @@
 /**
  * @typedef {{section: string, limit: number, used: number, text: string, notes?: string[], command?: ?string}} SenderLimit
  * @typedef {{sender: string, title: string, hosts: string[], limits: SenderLimit[], seen?: boolean, remark?: ?string,
- *   pauses?: {pause: string, text: string, command: string}[], queue?: {text: string}, results?: {text: string}}} Sender
+ *   pauses?: {pause: string, text: string, command: string}[], queue?: {text: string, warning?: string},
+ *   results?: {text: string}}} Sender
  * @typedef {{senders: Sender[], matches?: Sender[], more?: boolean, gaps?: {text: string}[], error?: string}} Senders
  */
 
@@ -61,6 +62,7 @@ function senderView(answer) { // eslint-disable-line no-unused-vars -- cluster.j
     answer.senders.length > 1 && make("h2", {}, title), make("div", {class: "tasks"}, pauses.map(pauseCard)),
     remark && make("p", {class: "warning"}, sentence(capital(remark))),
     make("p", {}, sentence(capital(queue.text)), hosts.length > 0 && ` Its mail has counted on ${hosts.join(", ")}.`),
+    queue.warning && make("p", {class: "warning"}, queue.warning),
     results && make("p", {}, sentence(capital(results.text))),
     limits.length > 0 ? limits.map(limitCard) : note("No limit counts this sender.")]), senderTable(answer.matches ?? [], answer.more)];
 }

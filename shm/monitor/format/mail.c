@@ -431,6 +431,8 @@ void mail_table_describe_json(FILE *out) {
         "    tried_only       whether mail that Exim has not tried yet is missing, so that queued\n"
         "                     and empty_in_ms can be too low\n"
         "    left_out         whether further limits have queued mail\n"
+        "    warnings         if any mail of a sender cannot leave: an array of sender, host, "
+        "text\n"
         "    senders          an array of those that have the most mail or unknown recipients.\n"
         "                     Each has name and hosts; its recipients of the last hour that were\n"
         "                     accepted and rejected; unknown, the rejected ones that count for\n"

@@ -85,6 +85,7 @@ struct mail_row {
 
 struct mail_warning {
     char about[64], text[1024];
+    char sender[SLOTSHARE_SENDER_MAX + 1]; /**< whose queued mail it is about; "": none */
 };
 
 /** A receiver that accepts nothing (receiver_health.h). */
@@ -146,6 +147,8 @@ void mail_row_name(const char *counter, char out[SLOTSHARE_COUNTER_MAX + 1]);
 struct mail_rate *mail_row_add_rate(struct mail_row *row);
 
 void mail_report_add_warning(struct mail_report *report, const char *about, const char *text);
+void mail_report_add_sender_warning(struct mail_report *report, const char *about,
+                                    const char *sender, const char *text);
 
 /** @return the row with this name; NULL: none */
 const struct mail_row *mail_report_find_row(const struct mail_report *report, const char *name);

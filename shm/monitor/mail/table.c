@@ -543,6 +543,30 @@ static void estimate_drain_times(struct merged_rows *rows, const struct mail_rep
     }
 }
 
+/* Add "warnings", if some are about a sender's queued mail. */
+static void add_warnings_of_senders(json_t *table, const struct mail_host *host) {
+    for (size_t i = 0; i < host->reports->count; i++) {
+        const struct mail_report *report = host->reports->report[i];
+        for (const struct mail_warning *warning = report->warning;
+             warning < report->warning + report->warnings; warning++) {
+            if (warning->sender[0] == '\0') {
+                continue;
+            }
+            if (json_object_get(table, "warnings") == NULL) {
+                (void)json_object_set_new(table, "warnings", json_array());
+            }
+
+            /* clang-format off */
+            (void)json_array_append_new(json_object_get(table, "warnings"),
+                json_pack("{s:o, s:o, s:o}",
+                "sender", text_to_json_string(warning->sender),
+                "host", text_to_json_string(host->name),
+                "text", text_to_json_string(warning->text)));
+            /* clang-format on */
+        }
+    }
+}
+
 json_t *mail_table_merge(const struct mail_host *host, size_t hosts) {
     struct merged_rows *rows = &(struct merged_rows){.row = malloc(ROWS_MAX * sizeof *rows->row)};
     if (rows->row == NULL) {
@@ -597,6 +621,9 @@ json_t *mail_table_merge(const struct mail_host *host, size_t hosts) {
     free(rows->row);
 
     mail_table_add_senders(table, host, hosts);
+    for (size_t i = 0; i < hosts; i++) {
+        add_warnings_of_senders(table, &host[i]);
+    }
     return table;
 }
 

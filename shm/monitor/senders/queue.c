@@ -110,12 +110,28 @@ static bool some_host_counts_its_queue(const struct snapshot *snapshot) {
     return json_array_size(json_object_get(snapshot->mail, "uncounted_on")) < hosts;
 }
 
+/* Return a new string with the first warning about this sender's queued mail; NULL: none. */
+static json_t *find_warning(const json_t *table, const char *sender) {
+    size_t i;
+    const json_t *warning;
+
+    json_array_foreach(json_object_get(table, "warnings"), i, warning) {
+        const char *host = field_text(warning, "host"); /* a single host has no name */
+        if (sender_is_listed_as(field_text(warning, "sender"), sender)) {
+            return json_sprintf("%s%s%s", host, *host != '\0' ? ": " : "",
+                                field_text(warning, "text"));
+        }
+    }
+    return NULL;
+}
+
 json_t *sender_queue_json(const struct snapshot *snapshot, const char *sender, const char *envelope,
                           const json_t *limits) {
     const struct held_mail held = add_up_rows(snapshot->mail, sender, envelope, limits);
+    json_t *warning = find_warning(snapshot->mail, sender);
     if (held.messages == 0 && !some_host_counts_its_queue(snapshot)) {
-        return json_pack("{s:n, s:b, s:s}", "held", "shared", false, "text",
-                         "not known: no mail server reports its whole queue");
+        return json_pack("{s:n, s:b, s:s, s:o*}", "held", "shared", false, "text",
+                         "not known: no mail server reports its whole queue", "warning", warning);
     }
 
     struct sentence text;
@@ -123,6 +139,6 @@ json_t *sender_queue_json(const struct snapshot *snapshot, const char *sender, c
         write_held_mail(text.out, &held);
         write_caveats(text.out, snapshot->mail, &held);
     }
-    return json_pack("{s:I, s:b, s:o}", "held", (json_int_t)held.messages, "shared", held.is_shared,
-                     "text", sentence_end(&text));
+    return json_pack("{s:I, s:b, s:o, s:o*}", "held", (json_int_t)held.messages, "shared",
+                     held.is_shared, "text", sentence_end(&text), "warning", warning);
 }

@@ -50,6 +50,13 @@ static void print_sentence(const char *label, const char *text) {
     }
 }
 
+/* It has commands, so it is not wrapped either. */
+static void print_warning(const char *text) {
+    if (*text != '\0') {
+        print_command("WARNING", text);
+    }
+}
+
 /* Return a new string such as "local user web1, counted on mta1". A drained host has handed its
  * usage to another, so mail need not count where it was sent. */
 static json_t *heading_of(const json_t *sender) {
@@ -144,6 +151,7 @@ static void print_sender(const json_t *sender) {
     }
     print_sentence("results", field_text(json_object_get(sender, "results"), "text"));
     print_sentence("queue", field_text(json_object_get(sender, "queue"), "text"));
+    print_warning(field_text(json_object_get(sender, "queue"), "warning"));
     json_array_foreach(limits, i, each) {
         if (*field_text(each, "command") != '\0') {
             print_command("to raise", field_text(each, "command"));
@@ -245,11 +253,11 @@ const struct command command_sender = {
         "(no-bridge, silent, starting, table-full). With NAME also matches, an array as senders.\n"
         "A sender has sender, kind (login, address, user, domain), title, hosts and limits. With\n"
         "NAME also seen (some of its mail counts or waits), remark, pauses (pause, until, user,\n"
-        "reason, text, command), queue (held, shared, text) and results (accepted, rejected,\n"
-        "unknown, is_complete, text). A limit has counter, section, unit, seconds, limit, used,\n"
-        "left, set_aside, is_complete (false: more can be used), more_at, hosts, shared,\n"
-        "per_node, observed, file_limit, cause, until, text, notes and command. Times are in\n"
-        "seconds since 1970, and what is not known is null or absent.",
+        "reason, text, command), queue (held, shared, text, warning) and results (accepted,\n"
+        "rejected, unknown, is_complete, text). A limit has counter, section, unit, seconds,\n"
+        "limit, used, left, set_aside, is_complete (false: more can be used), more_at, hosts,\n"
+        "shared, per_node, observed, file_limit, cause, until, text, notes and command. Times\n"
+        "are in seconds since 1970, and what is not known is null or absent.",
     .options = option_rows,
     .operands = "<name>",
     .exits = "  0      printed, also if nothing is known of NAME\n"
