@@ -269,7 +269,7 @@ class EximTest(Case):
         eventually("two messages wait", lambda: self.backlog() == {"host:shut.example": (2, 1)})
         self.assertRegex(self.call(SLOTSHARE, "status")[1], r"host:shut.example +0 of 0 +2 or more ")
 
-    def test_the_warning_about_too_many_recipients_ends_when_the_message_has_a_slot(self):
+    def test_the_warning_about_too_many_recipients_ends_when_the_message_is_cut(self):
         def warnings():
             trouble = json.loads(self.call(SLOTSHARE, "status", "--json")[1])["trouble"]
             return [entry["cost"] for entry in trouble if entry["kind"] == "holder"]
@@ -278,10 +278,11 @@ class EximTest(Case):
             return self.ask(event, "few.example", f"recipients=3 {more}", single="")
 
         eventually("the limit is open", lambda: self.is_free("few.example"))
-        self.assertIn("has 3 recipients, but the limit allows only 2", deliver("tcp:connect"))
+        self.assertIn("leaves in parts with the next queue runs", deliver("tcp:connect"))
+        self.assertIn("has 3 recipients, but the limit allows only 2", deliver("routed"))
         self.assertRegex(request(self.path("run/socket"), f"take host={HOST} domain=d.example message=other"), "^ok")
-        self.assertRegex(eventually("status warns", warnings)[0], "^message m for d.example .*_MAX_RCPT = 2 into /etc/.* reload Exim$")
-        eventually("a part has a slot", lambda: deliver("routed", "max_rcpt=2").startswith("ok"))
+        self.assertRegex(eventually("status warns", warnings)[0], "^message m for d.example .* which is 2: .* not forced")
+        self.assertEqual(["in parts" in deliver("address") for _ in range(3)], [False, False, True])
         eventually("the warning ends", lambda: not warnings())
 
     def test_a_failure_is_remembered_among_many_other_hosts(self):

@@ -7,7 +7,7 @@ import os
 import time
 import unittest
 
-from kit.support import BUILD, CONFIG, SLOTSHARE, Case, eventually
+from kit.support import BUILD, CONFIG, Case, eventually
 from test_socket_exim import request
 
 
@@ -37,22 +37,14 @@ class LargeMessageTest(Case):
         eventually("the large one leaves", queue_run)
         eventually("small mail leaves again", lambda: self.deliver(next(names), 1))
 
-    def test_status_fails_while_haraka_has_one_that_never_fits(self):
-        def report(recipients, waiters):
-            line = f"haraka message=m{recipients} domain=d.example host=rate.example recipients={recipients} waiters={waiters}"
-            return request(self.path("socket"), line)
+    def test_haraka_learns_how_many_recipients_ever_fit(self):
+        def most(host, recipients):
+            return request(self.path("socket"), f"haraka most domain=d.example host={host} recipients={recipients}")
 
-        def status():
-            return self.call(SLOTSHARE, "status")[1]
-
-        config = self.config(CONFIG + '[host "rate.example"]\nrecipient_rate = 14/s\n')
+        config = self.config(CONFIG + '[host "rate.example"]\nrecipient_rate = 14/s\n[host "shut.example"]\nrecipient_rate = 0/s\n')
         self.start(os.path.join(BUILD, "bin", "slotshare-socket"), "--socket", self.path("socket"), "--config", config)
-        eventually("the service listens", lambda: report(20, waiters=1))
-        report(14, waiters=1)
-        eventually("status warns", lambda: "always_split = true" in status())
-        self.assertRegex(status(), "(?m)^WARNING .* mail to 20 recipients at d.example can never leave")
-        report(20, waiters=0)
-        eventually("the warning ends", lambda: "always_split" not in status())
+        self.assertEqual(eventually("the service listens", lambda: most("rate.example", 20)).strip(), "most 14")
+        self.assertEqual([most(host, 9).strip() for host in ("rate.example", "shut.example", "free.example")], ["most 9"] * 3)
 
 
 if __name__ == "__main__":

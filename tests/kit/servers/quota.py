@@ -30,8 +30,7 @@ def counted(cluster: Cluster, host: str) -> int:
                if counter["name"] == f"host:{host},recipients")
 
 
-def story(cluster: Cluster, submit: Submit, advice: str, follow_advice: Callable[[Any], None],
-          check: Callable[[bool, str], None]) -> None:
+def story(cluster: Cluster, submit: Submit, check: Callable[[bool, str], None]) -> None:
     """The nodes are configured with LIMITS, and their bridges run."""
     first = cluster.nodes[0]
 
@@ -57,11 +56,7 @@ def story(cluster: Cluster, submit: Submit, advice: str, follow_advice: Callable
     check(counted(cluster, QUOTA) == 36, "the smaller message has not counted 6")
 
     send(first, addresses("large", 25, "free.example"))
-    cluster.until("the log says what to do", lambda: advice in first.log(), 300)
-    cluster.log(next(line for line in first.log().splitlines() if advice in line))
-    check(arrived(SMALL) == 0, "25 recipients at a limit of 10")
-    follow_advice(first)
     cluster.until("the message arrives in parts", lambda: arrived(SMALL) >= 3, 300)
     times = cluster.arrived()[1][SMALL]
-    cluster.log(f"after that advice, it has arrived in {len(times)} parts within {max(times) - min(times):.1f} s")
+    cluster.log(f"it has arrived in {len(times)} parts within {max(times) - min(times):.1f} s")
     check(arrived(QUOTA) == 5, "more than the quota")

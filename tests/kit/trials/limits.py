@@ -16,6 +16,7 @@ class Limit:
     domain: str = ""
     binding: str = ""  # in a [limit]; all mail of the site must have it
     per: str = ""  # count_per: "host", "domain", "address", "binding" or "sender", which the receiver knows by its address
+    senders: str = ""  # in a [limit]: from:ADDRESS
     first: str = ""
     back_off: str = ""
     connections: int | None = None
@@ -30,7 +31,8 @@ class Limit:
     def section(self, number):
         if not self.scope:
             lines = [f'[limit "limit{number}"]', self.host and f"hosts = {self.host}",
-                     self.domain and f"domains = {self.domain}", self.binding and f"bindings = {self.binding}"]
+                     self.domain and f"domains = {self.domain}", self.binding and f"bindings = {self.binding}",
+                     self.senders and f"senders = {self.senders}"]
         else:
             lines = [f'[host "{self.host}"]' if self.host else f'[domain "{self.domain}"]' if self.domain else "[global]"]
         connections = 0 if self.closed_until == math.inf else self.connections
@@ -65,7 +67,7 @@ class Limit:
             yield f"{counter} had {count} connections at a limit of {allowed}"
         counted = collections.defaultdict(list)
         for message in sorted(ledger.messages, key=lambda m: m.latest):
-            if counter := self.counter(message.session):
+            if (counter := self.counter(message.session)) and self.senders in ("", f"from:{message.sender}"):
                 counted[message.sender if self.per == "sender" else counter].append(message)
         for unit, (allowed, window) in self.rates():
             for counter, messages in counted.items():

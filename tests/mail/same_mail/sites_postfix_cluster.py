@@ -219,12 +219,12 @@ def default_routes(t):
 @site(*POSTFIX)
 def quota_of_recipients(t):
     """A quota of 37 recipients admits two messages with 15, and then a smaller one. A message with more recipients than another
-    limit ever admits leaves in parts when the operator follows the advice in the log."""
-    t.options.nodes, advice = 2, "default_destination_recipient_limit = 10"
+    limit ever admits leaves in parts."""
+    t.options.nodes = 2
     common = t.receiver("mx.common.example", "one.example", "two.example", "three.example")
     small = t.receiver("mx.small.example", "small.example")
     t.limit(host=common.name, recipients=(37, 86400))
-    t.limit(host=small.name, recipients=(10, 2))
+    t.limit(host=small.name, recipients=(15, 2))
     t.start(quick_retries=True, default_destination_recipient_limit=50, on=["--set", "wait=3"])
 
     def expect(messages, recipients):
@@ -240,11 +240,6 @@ def quota_of_recipients(t):
     t.until("a smaller message passes", lambda: len(common.mails) >= 5)
     expect(5, 36)
     large = t.send([(SENDER, [f"u{i}@small.example" for i in range(25)])])
-    if t.with_slotshare:
-        t.until("the log says what to do", lambda: advice in t.log())
-        t.require(not small.mails, "25 recipients have passed a limit of 10")
-        t.servers[0].run("postconf", "-e", advice)
-        t.servers[0].restart()
     t.until_arrived(large, "the message has arrived in parts")
     expect(5, 36)
 

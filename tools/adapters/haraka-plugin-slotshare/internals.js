@@ -13,7 +13,7 @@ const path = require('node:path');
 const TESTED = '3.7.0'; // the newest release in docs/reference/platforms.md
 const FORWARDERS = ['queue/smtp_forward', 'queue/smtp_proxy', 'queue/smtp_bridge'];
 const HOLD_S = 60;
-const DENYSOFT = 903, DELAY = 908; // of Haraka's constants
+const CONT = 900, DENYSOFT = 903, DELAY = 908; // of Haraka's constants
 
 /** @typedef {(...reply: unknown[]) => void} Next */
 /** @typedef {{ haraka_require: (name: string) => any, config: { get: (name: string, type: string) => string[] } }} Plugin */
@@ -117,4 +117,4 @@ function keepGroupOf(socket) {
     };
 }
 
-module.exports = { FORWARDERS, isNewer, probe, publish, holdDelivery, countHeld, holdForward, keepGroupOf };
+module.exports = { CONT, DENYSOFT, FORWARDERS, isNewer, probe, publish, holdDelivery, countHeld, holdForward, keepGroupOf };

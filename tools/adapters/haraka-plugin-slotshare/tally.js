@@ -82,6 +82,11 @@ function noteAttempt(hmail) {
     note(hmail.todo, 'tried', hmail.todo.rcpt_to);
 }
 
+/** The recipients of `rest` were noted as tried when they were still in `hmail`. @param {object} hmail @param {object} rest */
+function noteSplit(hmail, rest) {
+    triedAt.set(rest, triedAt.get(hmail) ?? 0);
+}
+
 /** Follow the SMTP client of smtp_forward or smtp_proxy. No hook sees the replies to it.
  * @param {import('node:events').EventEmitter & { command: string }} client @param {Mail} mail */
 function followForward(client, mail) {
@@ -111,4 +116,4 @@ function take() {
     return counts;
 }
 
-module.exports = { senderOf, noteNamedRecipient, noteAliases, note, noteAttempt, followForward, take };
+module.exports = { senderOf, noteNamedRecipient, noteAliases, note, noteAttempt, noteSplit, followForward, take };

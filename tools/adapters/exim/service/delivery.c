@@ -18,6 +18,7 @@
 #include <xxhash.h>
 
 #include "base/macros.h"
+#include "tools/adapters/exim/service/cut.h"
 #include "tools/adapters/exim/service/queue_runs.h"
 #include "tools/adapters/socket/base/backlog.h"
 
@@ -47,7 +48,9 @@ struct part *part_of(const struct request *request) {
 /* Forget what an earlier parent has done. The hold and `oversized` expire by their own times, and
  * the account is begun at the first batch, from what the last delivery has left. */
 static void begin_delivery_of_part(struct part *part, pid_t parent) {
+    cut_begin_delivery(part);
     part->parent = parent;
+    part->is_held = false;
     part->recipients = 0;
     part->is_postponed = false;
     part->is_automatic = false;
@@ -233,16 +236,31 @@ static void answer_with_blocking_limit(struct service *service, struct client *c
     }
 }
 
+/* The next delivery is cut. That fails if it is forced, or if Exim lacks our hold_domains. */
+static void answer_oversized(struct service *service, struct client *client) {
+    struct slotshare_explanation why;
+    if (cut_note_oversized(&client->request) &&
+        slotshare_refused(service->segment.handle, &why) == SLOTSHARE_OK) {
+        client_append(client,
+                      "no mail leaves in parts with the next queue runs, because %s allows only %d "
+                      "recipients\n",
+                      why.counter[0].counter, why.counter[0].limit);
+        return;
+    }
+
+    char reason[2 * REASON_BYTES];
+    explain_too_many_recipients(service->segment.handle, reason, sizeof reason);
+    backlog_note_oversized(service, &client->request);
+    client_append(client, "no mail waits: %s\n", reason);
+}
+
 void answer_no_slot(struct service *service, struct client *client, int result) {
     if (result == SLOTSHARE_FULL) {
         backlog_note_message_waiting(service, &client->request);
         queue_runs_note_deferral();
         answer_with_blocking_limit(service, client);
     } else if (result == SLOTSHARE_ERECIPIENTS) {
-        char reason[2 * REASON_BYTES];
-        explain_too_many_recipients(service->segment.handle, reason, sizeof reason);
-        backlog_note_oversized(service, &client->request);
-        client_append(client, "no mail waits: %s\n", reason);
+        answer_oversized(service, client);
     } else if (result_defers_mail(&client->request, result)) {
         service_handle_error(service, result);
         client_append(client, "no mail waits: %s\n", service_error_text(service, result));

@@ -15,6 +15,7 @@
 #include "conf/base/sender.h"
 #include "include/private/pauses.h"
 #include "shm/monitor/mail/sender_tally.h"
+#include "tools/adapters/exim/service/cut.h"
 #include "tools/adapters/exim/service/dead_domain.h"
 #include "tools/adapters/exim/service/delivery.h"
 #include "tools/adapters/exim/service/fates.h"
@@ -131,6 +132,12 @@ void exim_answer_before_routing(struct service *service, struct client *client,
                                 const struct facts *facts) {
     struct request *request = &client->request;
     struct part *part = part_in_delivery(request, client->pid);
+
+    if (!is_sender_paused(service, request) && cut_holds_address(service, request, part)) {
+        queue_runs_note_deferral();
+        client_append(client, "no mail waits: it leaves in parts\n");
+        return;
+    }
 
     part->recipients++;
     part->can_start = facts->can_start != 0;

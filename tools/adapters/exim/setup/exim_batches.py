@@ -1,13 +1,15 @@
 # SPDX-License-Identifier: MIT
 """Which recipients Exim sends in one connection. No expansion yields max_rcpt, or the multi_domain that ours replaces, so 'on'
 writes them into macros."""
+from __future__ import annotations
+
 import re
 from collections.abc import Iterable
 
 from mailserver import enforced_limits
-from recipient_limits import RecipientLimits
 
 MACRO = "Slotshare_largest"
+BATCH_MACRO = "Slotshare_batch"
 SIZE_MACRO = "SLOTSHARE_MAX_RCPT"
 DEFAULT = 100  # of max_rcpt
 OPTIONAL = "authenticated_sender", "remote_sort_domains"  # our parts set these only if a macro says that they are free
@@ -25,26 +27,47 @@ def definition(statements: Iterable[str]) -> str:
     return f"{MACRO}='{0 if 0 in sizes else max(sizes)}'"
 
 
-def part_size(statements: list[str], limits: RecipientLimits) -> int:
-    """Return the max_rcpt that the limits need; 0: none, or the operator has chosen one."""
-    return 0 if mentions(statements, "max_rcpt") or mentions(statements, SIZE_MACRO) else limits.part_size(DEFAULT)
+def plain_size(text: str) -> int | None:
+    """Return the number of a statement that sets max_rcpt or SIZE_MACRO; None: it is another one, or has no plain number."""
+    found = re.fullmatch(rf"(?:max_rcpt|{SIZE_MACRO})\s*=\s*(\d{{1,9}})", text)
+    return int(found[1]) if found else None
+
+
+def lowered(text: str, size: int) -> str:
+    """Return a statement with at most this size. To Exim, 0 is unlimited. A size of 0 changes nothing."""
+    own = plain_size(text)
+    return f"{text.partition('=')[0].strip()} = {size}" if size and own is not None and not 0 < own <= size else text
+
+
+def has_own_size(statements: list[str]) -> bool:
+    return mentions(statements, "max_rcpt") or mentions(statements, SIZE_MACRO)
+
+
+def may_add_size(transport: list[str], statements: list[str]) -> bool:
+    """Return whether this transport certainly has no max_rcpt, while others have. Exim refuses an option that is set twice."""
+    is_in_macro = any(mentions([text], "max_rcpt") and not text.startswith("max_rcpt") for text in statements)
+    is_open = not mentions(transport, "max_rcpt") and not any(text.startswith(".include") for text in transport)
+    return is_open and not is_in_macro and not mentions(statements, SIZE_MACRO)
+
+
+def certain_size(transport: list[str]) -> int | None:
+    """Return the max_rcpt of a transport, unless that depends on a condition."""
+    depth = 0
+    for text in transport:
+        depth += text.startswith((".ifdef", ".ifndef")) - text.startswith(".endif")
+        if depth == 0 and text.startswith("max_rcpt"):
+            return plain_size(text)
+    return None
+
+
+def announcement(size: int | None) -> list[str]:
+    """Return the lines before a transport that tell the service its size. Otherwise each batch counts as the largest of any."""
+    return [f".ifdef {BATCH_MACRO}", f"{BATCH_MACRO} ==" + (f" max_rcpt={size}" if size else ""), ".endif # slotshare"]
 
 
 def splitting(size: int) -> list[str]:
-    """Return the lines for a part_size(). Exim would refuse a second definition, so ours yields to a later one of the operator."""
+    """Return the lines that give all transports a size. Exim refuses a second definition, so ours yields to the operator's."""
     return [f".ifndef {SIZE_MACRO}", f"{SIZE_MACRO} = {size}", ".endif # slotshare"] if size else []
-
-
-def recipient_risk(transports: dict[str, dict[str, str]], lowest: int) -> tuple[list[str], list[str]]:
-    """Return problems and advice: a delivery can have more recipients than a limit ever admits.
-
-    It is only advice if the operator may route the mail of that limit through another transport."""
-    large = [name for name, options in transports.items() if lowest and not 0 < int(options["max_rcpt"]) <= lowest]
-    text = (f"a limit admits only {lowest} recipients at once, but a delivery of the transport {' or '.join(large)} can have more. "
-            f"Such mail never leaves: define the macro {SIZE_MACRO} = {lowest}, and remove your own max_rcpt; see 'Settings' in "
-            "docs/mta/exim.md")
-    texts = [text] if large else []
-    return (texts, []) if len(large) == len(transports) else ([], texts)
 
 
 def looks_up_mx_hosts(router: dict[str, str]) -> bool:
@@ -105,5 +128,6 @@ def problems(transports: dict[str, dict[str, str]]) -> list[str]:
     """Compare max_rcpt with the macro, which Exim shows within event_action unless the operator's macros replace it."""
     return [f"max_rcpt of the transport {name} has changed, so limits count too few recipients: run 'slotshare exim on'"
             for name, options in transports.items()
-            if (known := re.search(r"max_rcpt=\S*'([1-9]\d*)'", options["event_action"]))
+            if (known := re.search(r"max_rcpt=([1-9]\d*)", options["event_action"])
+                or re.search(r"max_rcpt=\S*'([1-9]\d*)'", options["event_action"]))
             and not 0 < int(options["max_rcpt"]) <= int(known[1])]

@@ -12,7 +12,6 @@ from mailserver import read
 
 FORWARDERS = {"smtp_forward": "false", "smtp_proxy": "true"}  # with their default of enable_outbound
 TRUE = "true", "yes", "ok", "enabled", "on", "1"  # as Haraka reads a boolean
-ORDINARY_RECIPIENTS = 100  # that every receiver must take in one message (RFC 5321)
 
 
 def read_ini(folder: str, name: str) -> dict[str, dict[str, str]]:
@@ -39,14 +38,6 @@ def has_logins(folder: str) -> bool:
                    for place in ("plugins/", "node_modules/", "node_modules/haraka-plugin-"))
 
     return any(re.search("auth|ldap", name) or is_added(name) for name in plugins(folder) if not name.endswith("slotshare"))
-
-
-def large_messages(folder: str, lowest: int) -> list[str]:
-    """Return a problem if an ordinary message can have more recipients than a limit admits. Haraka has no size of parts but one."""
-    if not 0 < lowest < ORDINARY_RECIPIENTS or read_ini(folder, "outbound")["main"].get("always_split", "").lower() in TRUE:
-        return []
-    return [f"a limit admits only {lowest} recipients at once, so a message with more never leaves: write always_split = true "
-            f"into {folder}/config/outbound.ini"]
 
 
 def relays(folder: str, plugin: str) -> set[str]:

@@ -3,6 +3,8 @@ file(GLOB_RECURSE sources CONFIGURE_DEPENDS *.c)
 list(FILTER sources EXCLUDE REGEX "/main\\.c$")
 add_library(slotshare_watcher_parts STATIC ${sources}) # also for tests/adapters/postfix/watcher
 target_link_libraries(slotshare_watcher_parts PUBLIC slotshare_service slotshare_postfix_lib)
+file(RELATIVE_PATH to_bin ${CMAKE_INSTALL_PREFIX}/libexec/slotshare ${CMAKE_INSTALL_FULL_BINDIR})
+set_source_files_properties(part_size.c PROPERTIES COMPILE_DEFINITIONS TO_BINDIR="${to_bin}")
 add_executable(slotshare_watcher main.c)
 target_link_libraries(slotshare_watcher PRIVATE slotshare_watcher_parts)
 # The folder does not depend on the system, because `slotshare postfix` finds it beside its own.

@@ -196,38 +196,10 @@ void backlog_note_retry(struct service *service, const struct request *request,
     record_retrying(service, request, class->cached.key);
 }
 
-/* Warn while Haraka has parked mail that a limit never admits. It splits only new messages. */
-static void warn_if_total_is_oversized(struct service *service, const struct request *request) {
-    struct slotshare_explanation why;
-    struct limits_view limits;
-    char name[128]; /* begins the warning, and identifies it */
-
-    (void)snprintf(name, sizeof name, "mail to %u recipients at %.64s ", count_recipients(request),
-                   empty_if_null(request->to.domain));
-    service_end_warning(name);
-    if (request->waiters <= 0 || request->recipients <= 1 ||
-        read_limits_of_request(service, request, &why, &limits) != SLOTSHARE_OK) {
-        return;
-    }
-
-    for (size_t i = 0; i < limits.count; i++) {
-        const struct slotshare_limit *limit = &why.counter[limits.bound[i].index];
-        if (limits.bound[i].unit == SLOTSHARE_UNIT_RECIPIENTS && !limit->observed &&
-            limit->limit > 0 && limit->limit < request->recipients) {
-            service_warn("%scan never leave, because %s allows only %d: raise that with 'slotshare "
-                         "override set' until it has left, and write always_split = true into "
-                         "config/outbound.ini for new mail",
-                         name, limit->counter, limit->limit);
-            return;
-        }
-    }
-}
-
 void backlog_replace(struct service *service, const struct request *request) {
     last_totals_s = now_s();
     /* The previous total ends like a message that gets its slot. */
     backlog_note_slot_granted(service, request);
-    warn_if_total_is_oversized(service, request);
     if (request->message == NULL || request->waiters <= 0) {
         return;
     }
@@ -264,16 +236,19 @@ static struct message_name name_of_message(const struct request *request) {
 void backlog_note_oversized(struct service *service, const struct request *request) {
     struct slotshare_explanation why;
     if (slotshare_refused(service->segment.handle, &why) == SLOTSHARE_OK) {
-        service_warn("%shas more recipients than %s allows: write SLOTSHARE_MAX_RCPT = %d into "
-                     "/etc/exim4/exim4.conf.localmacros (split configuration: "
-                     "conf.d/main/000_localmacros; single file: at its top), and reload Exim",
+        service_warn("%shas more recipients than %s allows, which is %d: it leaves in parts only "
+                     "in a queue run that is not forced, as with 'exim -q'",
                      name_of_message(request).text, why.counter[0].counter, why.counter[0].limit);
     }
 }
 
+void backlog_end_oversized(const struct request *request) {
+    service_end_warning(name_of_message(request).text);
+}
+
 void backlog_note_slot_granted(struct service *service, const struct request *request) {
     if (request->message != NULL) {
-        service_end_warning(name_of_message(request).text);
+        backlog_end_oversized(request);
     }
     service->names_messages |= request->message != NULL;
 

@@ -53,8 +53,10 @@ void backlog_replace(struct service *service, const struct request *request);
 /** Has the client behind backlog_replace() stopped reporting? */
 bool backlog_client_is_silent(void);
 
-/** The library has just refused Exim's message for its recipients: warn until it gets a slot. */
+/** The library has just refused Exim's message for its recipients: warn until it gets a slot,
+ * or until backlog_end_oversized(). */
 void backlog_note_oversized(struct service *service, const struct request *request);
+void backlog_end_oversized(const struct request *request);
 
 /** The message has got a slot. */
 void backlog_note_slot_granted(struct service *service, const struct request *request);

@@ -6,6 +6,7 @@
  *     haraka offer id=ID recipients=N wait=S  count a lease's message in its sender's quotas
  *     haraka refund id=ID kept=N              refund all but N of those recipients
  *     haraka count NAMES from=ADDRESS due=N   count recipients that have no lease, for their sender
+ *     haraka most NAMES recipients=N          how many of them the limits ever admit at once
  *     haraka fate=FATE NAMES recipients=N     add to the sender's tally (sender_tally.h)
  *
  * A sender's limits count each recipient that is delivered or bounced. A rejection is known only
@@ -159,6 +160,22 @@ static void answer_count(struct service *service, struct client *client) {
     }
 }
 
+/* ---- parts ---- */
+
+/* Answer "most N". */
+static void answer_most(struct service *service, struct client *client) {
+    struct slotshare_explanation why;
+    struct limits_view limits;
+    const int result = read_limits_of_request(service, &client->request, &why, &limits);
+    if (result != SLOTSHARE_OK) {
+        answer_limits_unavailable(service, client, "full 1000", result);
+        return;
+    }
+
+    client_append(client, "most %u\n",
+                  limits_max_recipients(&limits, count_recipients(&client->request)));
+}
+
 /* ---- the tally ---- */
 
 static void answer_tally(struct client *client) {
@@ -204,6 +221,8 @@ void answer_haraka(struct service *service, struct client *client) {
         answer_refund(service, client);
     } else if (request->haraka_step == HARAKA_COUNT) {
         answer_count(service, client);
+    } else if (request->haraka_step == HARAKA_MOST) {
+        answer_most(service, client);
     } else {
         backlog_replace(service, request);
         client_append(client, "ok\n");

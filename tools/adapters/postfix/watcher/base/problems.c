@@ -102,7 +102,7 @@ void problems_add_to_report(struct mail_report *report) {
     static const struct {
         const char *about; /* its name in the report */
         bool is_event; /* it leaves the report after REPEAT_MS, or it would keep an alert firing */
-    } kinds[PROBLEM_RECIPIENTS + 1] = {
+    } kinds[PROBLEM_CHECKED] = {
         [PROBLEM_PRESENCE] = {.about = "presence"},
         [PROBLEM_SEGMENT] = {.about = "segment"},
         [PROBLEM_LISTING] = {.about = "listing"},
@@ -116,10 +116,9 @@ void problems_add_to_report(struct mail_report *report) {
         [PROBLEM_EXPIRY] = {.about = "expiry"},
         [PROBLEM_LAST_ATTEMPT] = {.about = "last-attempt"},
         [PROBLEM_LOGINS] = {.about = "logins"},
-        [PROBLEM_RECIPIENTS] = {.about = "recipients"},
     };
 
-    for (enum problem i = 0; i <= PROBLEM_RECIPIENTS; i++) {
+    for (enum problem i = 0; i < PROBLEM_CHECKED; i++) {
         const bool is_over = kinds[i].is_event && now - problems[i].set_at > REPEAT_MS;
         if (problems[i].text[0] != '\0' && !is_over) {
             mail_report_add_warning(report, kinds[i].about, problems[i].text);

@@ -21,10 +21,8 @@ enum problem {
     PROBLEM_LOGINS,
     PROBLEM_CHECKED, /**< no problem, but the end of that group */
 
-    /* Shown in the report */
-    PROBLEM_RECIPIENTS,
-
     /* Only logged */
+    PROBLEM_RECIPIENTS, /**< oversized.c reports these by sender */
     PROBLEM_ABORTED,
     PROBLEM_ADDRESS,
     PROBLEMS

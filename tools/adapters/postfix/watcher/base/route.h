@@ -54,12 +54,12 @@ void route_provoke_refusal(const struct route *route, unsigned recipients);
 /** Say why there is no slot, or no capacity for a message. The text names no login. */
 void route_explain_refusal(const struct route *route, unsigned recipients, char *out, size_t size);
 
-/** The same with the name of any sender, for a warning. */
-void route_explain_refusal_to_operator(const struct route *route, unsigned recipients, char *out,
-                                       size_t size);
-
 /** Would it take this limit more than a few minutes to admit so many messages? */
 bool route_limit_is_slow_to_admit(const struct bound *bound, unsigned messages);
 
 /** Return the recipients, or fewer if a limit never admits so many. */
 unsigned route_max_recipients(const struct route *route, unsigned recipients);
+
+/** Find the limit that decides route_max_recipients(). @return false: none is too small */
+bool route_find_smallest_limit(const struct route *route, unsigned recipients,
+                               struct slotshare_limit *out);

@@ -5,13 +5,21 @@
 #include "tools/adapters/postfix/watcher/queue/oversized.h"
 
 #include <stdio.h>
+#include <string.h>
 
+#include "base/macros.h"
+#include "shm/monitor/limit_command.h"
+#include "shm/monitor/mail/report.h"
+#include "shm/util/text.h"
 #include "tools/adapters/lib/service/events.h"
 #include "tools/adapters/postfix/watcher/base/problems.h"
+#include "tools/adapters/postfix/watcher/base/segment.h"
+#include "tools/adapters/postfix/watcher/base/settings.h"
 #include "tools/adapters/postfix/watcher/queue/flush.h"
 #include "tools/adapters/postfix/watcher/queue/table.h"
 
 enum {
+    WARNING_BYTES = 512,
     MESSAGES_MAX = 1000,  /* further ones wait for Postfix's own retry */
     CHECK_EVERY_MS = 3000 /* also the time that Postfix gets to defer a message */
 };
@@ -20,6 +28,7 @@ struct oversized {
     struct keyed keyed; /* by the queue ID */
     char queue_id[QUEUE_ID_BYTES];
     char service[SERVICE_BYTES], sender[SENDER_BYTES], domain[NAME_BYTES], host[NAME_BYTES];
+    char warning[WARNING_BYTES];
     unsigned recipients;
     bool is_before_reload; /* Postfix was reloaded after the refusal */
     int64_t refused_at;
@@ -28,14 +37,61 @@ struct oversized {
 
 static struct table messages;
 
-void oversized_add(const char *queue_id, const struct route *route, unsigned recipients,
-                   const char *reason) {
+/* Say which limit is too small, and how to raise it or to split the mail. */
+static void write_warning(FILE *out, const struct route *route, unsigned recipients) {
+    enum { LEAST_PART = 2 }; /* with 1, Postfix's limits of concurrency apply to each recipient */
+    struct slotshare_limit limit;
+    if (!route_find_smallest_limit(route, recipients, &limit)) {
+        fprintf(out, "the message has %u recipients, which is more than a limit allows",
+                recipients);
+        return;
+    }
+
+    fprintf(out,
+            "%s: the message has %u recipients, but the limit allows only %d, so it cannot leave.",
+            limit.counter, recipients, limit.limit);
+    if (limit.limit >= LEAST_PART) {
+        fprintf(
+            out,
+            " To split all mail: 'postconf -e %s_destination_recipient_limit=%d; postfix reload'.",
+            route->service, limit.limit);
+    }
+
+    const struct slotshare_detail detail =
+        limits_read_details(segment.handle, &limit, route->binding);
+    const struct limit_subject subject = {.counter = limit.counter,
+                                          .detail = &detail,
+                                          .name = settings->place.name,
+                                          .directory = settings->place.directory};
+    if (limit_command_reach(&subject, LIMIT_RAISE) != LIMIT_REACH_NONE) {
+        char number[sizeof "-9223372036854775808"];
+        (void)snprintf(number, sizeof number, "%lld",
+                       (long long)MAX(limit.cluster_in_use, limit.in_use) + recipients);
+        fputs(" To raise the limit: ", out);
+        (void)limit_command_write_set(out, &subject, LIMIT_RAISE, number, "1d");
+    } else if (detail.cause == SLOTSHARE_CAUSE_OVERRIDE) {
+        fputs(" To end the override: ", out);
+        (void)limit_command_write_end(out, &subject, SLOTSHARE_REFUSAL_RECIPIENTS);
+    } else {
+        fprintf(out, " To raise the limit, edit %s:%u", detail.file, detail.line);
+    }
+}
+
+void oversized_add(const char *queue_id, const struct route *route, unsigned recipients) {
     const uint64_t key = table_key(0, queue_id);
     struct oversized *message = table_count(&messages) < MESSAGES_MAX
                                     ? table_find_or_add(&messages, key, sizeof *message)
                                     : table_find(&messages, key);
 
-    problem_set(PROBLEM_RECIPIENTS, "%s: %s", queue_id, reason);
+    char warning[WARNING_BYTES] = "";
+    FILE *text = fmemopen(warning, sizeof warning - 1, "w");
+    if (text != NULL) {
+        fprintf(text, "%s: ", queue_id);
+        write_warning(text, route, recipients);
+        (void)fclose(text);
+    }
+
+    problem_set(PROBLEM_RECIPIENTS, "%s", text_make_printable(warning));
     if (message == NULL) {
         return;
     }
@@ -45,6 +101,7 @@ void oversized_add(const char *queue_id, const struct route *route, unsigned rec
     (void)snprintf(message->sender, sizeof message->sender, "%s", route->sender);
     (void)snprintf(message->domain, sizeof message->domain, "%s", route->domain);
     (void)snprintf(message->host, sizeof message->host, "%s", route->host);
+    memcpy(message->warning, warning, sizeof warning);
     message->recipients = recipients;
     message->is_before_reload = false;
     message->refused_at = now;
@@ -68,8 +125,25 @@ void oversized_end_listing(int64_t began_at) {
             table_delete(&messages, message);
         }
     }
-    if (table_count(&messages) == 0) {
-        problem_clear(PROBLEM_RECIPIENTS);
+}
+
+static bool has_warning_for_sender(const struct mail_report *report, size_t first,
+                                   const char *sender) {
+    for (size_t i = first; i < report->warnings; i++) {
+        if (strcmp(report->warning[i].sender, sender) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+void oversized_add_to_report(struct mail_report *report) {
+    const size_t first = report->warnings;
+
+    TABLE_FOREACH(struct oversized, message, &messages) {
+        if (!has_warning_for_sender(report, first, message->sender)) {
+            mail_report_add_sender_warning(report, "recipients", message->sender, message->warning);
+        }
     }
 }
 

@@ -12,3 +12,8 @@ void oversized_note_postfix_reload(void);
 
 /** Retry the messages from before that, and those whose limit has risen far enough. */
 void oversized_retry_what_fits(void);
+
+struct mail_report;
+
+/** Add a warning with its remedy for one message of each sender, as far as there is room. */
+void oversized_add_to_report(struct mail_report *report);

@@ -91,8 +91,7 @@ void backlog_add(const char *queue_id, int64_t born_at, const struct route *rout
                  const struct equal_hosts *equal, unsigned recipients, bool is_aborted);
 
 /** Note a message with more recipients than a limit of its route ever admits (oversized.c). */
-void oversized_add(const char *queue_id, const struct route *route, unsigned recipients,
-                   const char *reason);
+void oversized_add(const char *queue_id, const struct route *route, unsigned recipients);
 
 /** How near the waiting mail is to keeping other mail out of Postfix's active queue. */
 enum pressure {

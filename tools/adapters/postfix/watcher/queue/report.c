@@ -21,6 +21,7 @@
 #include "tools/adapters/postfix/watcher/base/settings.h"
 #include "tools/adapters/postfix/watcher/deliveries/job.h"
 #include "tools/adapters/postfix/watcher/queue/census.h"
+#include "tools/adapters/postfix/watcher/queue/oversized.h"
 #include "tools/adapters/postfix/watcher/queue/queue.h"
 
 enum {
@@ -180,6 +181,7 @@ static struct mail_report *build_report(void) {
     }
     report->lifetime_s = lifetimes_of_mail_s();
     problems_add_to_report(report);
+    oversized_add_to_report(report);
     receiver_health_report(segment.handle, report, now / MS_PER_S);
     sender_tally_report(segment.handle, report, now / MS_PER_S);
     return report;
