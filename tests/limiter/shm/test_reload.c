@@ -518,6 +518,43 @@ PLACE_TEST(many_overrides, HOST(6)) {
     free(text);
 }
 
+/* Raises with the longest names count in the table, and leave room for an emergency. */
+PLACE_TEST(many_raises, HOST(6)) {
+    enum { ROOM = 1 << 20 };
+    char *text = malloc(ROOM);
+    struct conf *conf = NULL;
+    uint32_t in_use = 0;
+    uint32_t max = 0;
+    assert_non_null(text);
+    slotshare *handle = place_open(place);
+    int used = snprintf(text, ROOM,
+                        HOST(6) "[limit \"each\"]\ncount_per = sender\nmessage_rate = "
+                                "5/h\n[changes]\nversion = 1\n");
+    for (int i = 0; i < CONF_OVERRIDES_MAX; i++) {
+        used += snprintf(text + used, (size_t)(ROOM - used),
+                         "[override counter \"limit:each,sender:%064d,messages\"]\n"
+                         "limit = 9\nuntil = 99999999999\nms = 999999999999\n;+ raise = 1\n",
+                         i);
+    }
+    assert_in_range(used, 1, ROOM - 1);
+    assert_int_equal(conf_load_stored(place->config, text, (size_t)used, NULL,
+                                      conf_latest_defaults_version(), &conf, NULL),
+                     0);
+    const struct error_text error = {place->error, sizeof place->error};
+    assert_int_equal(reload_publish_pending_rules(&handle->segment, handle->leader, conf, &error),
+                     SLOTSHARE_OK);
+    caps_activate_pending_rules(&handle->segment);
+
+    assert_int_equal(slotshare_stat_table(handle, SLOTSHARE_TABLE_OVERRIDES, &in_use, &max),
+                     SLOTSHARE_OK);
+    assert_int_equal(in_use, max);
+    assert_int_equal(slotshare_override_set(handle, &(struct slotshare_section){.host = "one-more"},
+                                            2, 60, place->error, 1024),
+                     SLOTSHARE_OK);
+    conf_free(conf);
+    free(text);
+}
+
 /* The room for that is a hole in the file until it is needed. */
 PLACE_TEST(a_small_file_grows_to_many_limits, "[host \"one\"]\nconnections = 1\n") {
     enum { LIMITS = 30000, LINE_BYTES = 64, MIB = 1 << 20, BLOCK_BYTES = 512 };

@@ -128,7 +128,8 @@ class Override(Case):
                     self.assertIn(2, numbers)
                 self.assertNotIn(2, [c["limit"] for c in self.explain("--domain", "b.example", "--host", "mx.b.example")["counters"]])
 
-                self.assertEqual(self.override("--server", server, "clear", name)[0], 0)
+                status, out, _ = self.override("--server", server, "clear", name)
+                self.assertEqual((status, "still" in out), (0, False), out)
                 self.assertEqual(self.done("list"), "none\n")
                 self.assertEqual(self.call(SLOTSHARE, "reload", "--config", self.config(OTHER))[0], 0)
 
