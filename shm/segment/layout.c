@@ -94,12 +94,12 @@ void layout_compute(struct segment_parts *parts, uint32_t owners, uint32_t slots
     parts->buckets = hash_bucket_count_for(parts->counters);
 
     /* A rule set's buffer has twice the present size, so that a larger set can be loaded later. It
-     * also has space for overrides with names of up to 64 characters, and for the table at its
-     * end. */
+     * also has space for overrides and raises with names of up to 64 characters, and for the table
+     * at its end. */
     enum {
-        OVERRIDE_BYTES = 336,
+        OVERRIDE_BYTES = 448,
         MARGIN_BYTES = 65536,
-        SPARE_BYTES = MARGIN_BYTES + CONF_OVERRIDES_MAX * OVERRIDE_BYTES + THROTTLES_BYTES,
+        SPARE_BYTES = MARGIN_BYTES + CONF_OVERRIDES_CAPACITY * OVERRIDE_BYTES + THROTTLES_BYTES,
     };
     parts->rules_bytes = (uint32_t)round_up(2 * (uint64_t)rules_bytes + SPARE_BYTES, CACHE_LINE);
 
