@@ -119,19 +119,13 @@ static void answer_restart_needed(struct daemon *daemon, const json_t *request, 
     config_version_free(&file);
 }
 
-/* Only the bridge knows the members that the file lacks, and some warnings depend on them. */
-static void add_config_warnings(struct daemon *daemon, json_t *reply) {
-    struct config_version file;
-
-    if (config_version_read(&file, daemon->config_path, NULL) == 0 &&
-        daemon_add_changes_to_config(daemon, &file) == 0) {
-        json_t *lines = json_array();
-        for (size_t i = 0; i < file.conf->warnings.count; i++) {
-            (void)json_array_append_new(lines, text_to_json_string(file.conf->warnings.line[i]));
-        }
-        set_field(reply, "warnings", lines);
-    }
-    config_version_free(&file);
+/* Read what an operator asks of a reload, and let its warnings go into the reply. */
+static struct reload_request read_reload_request(const json_t *request, json_t *reply) {
+    set_field(reply, "warnings", json_array());
+    return (struct reload_request){.warnings = json_object_get(reply, "warnings"),
+                                   .asked = true,
+                                   .no_limits = field_is_true(request, "no_limits"),
+                                   .own = field_is_true(request, "all")};
 }
 
 static void answer_reload(struct daemon *daemon, const json_t *request, json_t *reply) {
@@ -142,11 +136,7 @@ static void answer_reload(struct daemon *daemon, const json_t *request, json_t *
         return;
     }
 
-    const bool no_limits = field_is_true(request, "no_limits");
-    daemon_reload(
-        daemon,
-        (struct reload_request){.asked = true, .no_limits = no_limits, .own = to_all_members},
-        &outcome);
+    daemon_reload(daemon, read_reload_request(request, reply), &outcome);
 
     if (outcome.result != RELOAD_REFUSED) {
         const struct conf_note note = note_of_request(request);
@@ -155,7 +145,6 @@ static void answer_reload(struct daemon *daemon, const json_t *request, json_t *
     if (to_all_members && outcome.result != RELOAD_REFUSED) {
         daemon_push_begin(daemon);
     }
-    add_config_warnings(daemon, reply);
     add_reload_outcome(daemon, &outcome, reply);
 }
 
@@ -166,9 +155,8 @@ static void answer_reload_dry_run(struct daemon *daemon, const json_t *request, 
         return;
     }
 
-    daemon_reload_dry_run(daemon, field_is_true(request, "no_limits"), &outcome);
+    daemon_reload_dry_run(daemon, read_reload_request(request, reply), &outcome);
     add_reload_outcome(daemon, &outcome, reply);
-    add_config_warnings(daemon, reply);
     (void)json_object_del(reply, "result"); /* nothing was loaded */
 }
 

@@ -18,6 +18,7 @@
 #include <string.h>
 
 #include "conf/check/truncation.h"
+#include "conf/parse/load_quickly.h"
 
 void config_error_add(struct conf_errors *errors, const char *path, const char *format, ...) {
     char text[1024];
@@ -63,6 +64,7 @@ int config_version_read(struct config_version *out, const char *path, struct con
 
     out->file_size = out->size;
     out->digest = conf_digest(out->conf);
+    out->is_as_read = true;
     return 0;
 }
 
@@ -106,11 +108,12 @@ int config_version_parse(struct config_version *out, const char *path, const cha
 }
 
 /* Parse out->text, which was checked before. The path and the settings that concern only this
- * node are taken from own_conf. @return 0; -1 */
-static int reparse_config_text(struct config_version *out, const struct conf *own_conf,
+ * node are taken from `from`. @return 0; -1 */
+static int reparse_config_text(struct config_version *out, const struct config_version *from,
                                uint32_t defaults_version) {
-    const int result = conf_load_stored(own_conf->file, out->text, out->size, own_conf->node,
-                                        defaults_version, &out->conf, NULL);
+    const struct conf *own_conf = from->conf;
+    const int result = (from->is_as_read ? conf_load_stored : conf_load_stored_quickly)(
+        own_conf->file, out->text, out->size, own_conf->node, defaults_version, &out->conf, NULL);
 
     if (result == 0) {
         conf_copy_node_settings(out->conf, own_conf);
@@ -138,7 +141,7 @@ static int parse_with_changes(struct config_version *out, const struct config_ve
     out->text[from->file_size] = '\n';
     memcpy(out->text + total_size - changes_size, changes, changes_size);
 
-    if (reparse_config_text(out, from->conf, from->conf->defaults) != 0) {
+    if (reparse_config_text(out, from, from->conf->defaults) != 0) {
         config_version_free(out);
         return -1;
     }
@@ -173,7 +176,7 @@ int config_version_use_defaults(struct config_version *config_version, uint32_t 
     if (config_version->conf->defaults == defaults_version) {
         return 0;
     }
-    if (reparse_config_text(&reparsed, config_version->conf, defaults_version) != 0) {
+    if (reparse_config_text(&reparsed, config_version, defaults_version) != 0) {
         return -1;
     }
 
@@ -188,8 +191,8 @@ int config_version_use_defaults(struct config_version *config_version, uint32_t 
 static int parse_stored_config(struct config_version *out, const struct state_saved *saved,
                                const char *path, const char *node, struct conf_errors *errors) {
     for (uint32_t defaults_version = conf_latest_defaults_version();; defaults_version--) {
-        int result = conf_load_stored(path, saved->whole, saved->whole_size, node, defaults_version,
-                                      &out->conf, errors);
+        int result = conf_load_stored_quickly(path, saved->whole, saved->whole_size, node,
+                                              defaults_version, &out->conf, errors);
         out->digest = result == 0 ? conf_digest(out->conf) : 0;
         if (out->digest == saved->digest || defaults_version == 0) {
             return result;
@@ -213,8 +216,9 @@ static bool keep_digest_of_former_users(struct config_version *out, const struct
     }
 
     conf_free(out->conf);
-    if (conf_load_stored(path, saved->whole, saved->whole_size, node,
-                         conf_defaults_version_with_user_numbers(), &out->conf, NULL) != 0) {
+    if (conf_load_stored_quickly(path, saved->whole, saved->whole_size, node,
+                                 conf_defaults_version_with_user_numbers(), &out->conf,
+                                 NULL) != 0) {
         return false;
     }
     out->conf->stored_digest = saved->digest;

@@ -14,6 +14,8 @@ struct config_version {
     size_t size;
     size_t file_size; /**< the length of the file's part of `text` */
     uint64_t digest;  /**< conf_digest(); 0: empty */
+    /** It comes straight from config_version_read(), so a copy with changes has all warnings. */
+    bool is_as_read;
 };
 
 /** Read a file. @return 0; -1: *out is empty, errors has every line that is wrong. */

@@ -12,6 +12,7 @@ void daemon_validate_config_change(const struct daemon *daemon, const struct con
 void daemon_log_config_warnings(const struct daemon *daemon, const struct conf *conf);
 /** How to load the file. */
 struct reload_request {
+    json_t *warnings; /**< an array that gets those of the file; NULL: not wanted */
     /** An operator has asked for the reload. Then this node's own file is loaded, even if another
      * member has sent one to use instead. */
     bool asked;
@@ -25,7 +26,8 @@ void daemon_reload(struct daemon *daemon, struct reload_request request,
 
 /** Check the file, and say what it changes. Nothing is proposed, so outcome->result means nothing
  * (it stays RELOAD_REFUSED). The file is valid if outcome->errors is empty. */
-void daemon_reload_dry_run(struct daemon *daemon, bool no_limits, struct reload_outcome *outcome);
+void daemon_reload_dry_run(struct daemon *daemon, struct reload_request request,
+                           struct reload_outcome *outcome);
 /** Load the file, and only log the result. sender: of SIGHUP; NULL: no operator has asked */
 void daemon_reload_file(struct daemon *daemon, const struct conf_note *sender);
 /** Load the file that a member has sent. After a commit, connect to its members, and load the file

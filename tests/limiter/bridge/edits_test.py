@@ -196,8 +196,8 @@ class SingleHost(Site):
         wait_for("the whole usage", lambda: usage() == {"limit:newrelay,messages": 4, "limit:newplan,sender:bob,messages": 4})
         self.send(1)
         wait_for("the problem", lambda: not self.leaves(self.first, 0.3) and "limit:newplan,sender:bob,messages" in self.answers()["problems"])
-        wait_for("no old problem", lambda: "former" not in self.answers()["problems"])
-        self.assertEqual({name: answer for name, answer in self.answers().items() if "new" not in answer or "former" in answer}, {})
+        # Some answers are from a sample that the bridge takes every few seconds.
+        wait_for("only new names", lambda: all("new" in answer and "former" not in answer for answer in self.answers().values()))
 
         self.assertIn("limit:newrelay,messages: 8 of 9 used", self.type("quota", "set-used", "limit:newrelay,messages", "8"))
         self.assert_rest(1, sender="eve")
