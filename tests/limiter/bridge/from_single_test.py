@@ -65,6 +65,18 @@ class FromSingle(unittest.TestCase):
             cluster.nodes[0].start(found=False, says="event=session")
             cluster.take_until([worker], 20, most=20)
 
+    def test_a_renamed_quota_goes_on(self):
+        with Cluster(QUOTA, start=False, count=1) as cluster:
+            node = cluster.nodes[0]
+            worker = self.single(cluster, 0, bridge=True)
+            wait_for("15 of the quota", lambda: worker.take_all(15) == 15)
+            cluster.limits = QUOTA.replace(f'[host "{HOST}"]', f'[limit "new"]\nhosts = {HOST}')
+            node.write_config(f"[node]\n{node.places()}{cluster.limits}")
+            self.assertEqual(node.ask("reload", node.config)[0], 0)
+            self.become_member(cluster, node)
+            node.start(found=False, says="event=session")
+            cluster.take_until([worker], 20, most=20)
+
     def test_overrides_that_lower_go_on(self):
         limits = Cluster.LIMITS + '[host "other.example"]\ncluster_max_outbound_connections = 4\n'
         for found in (False, True):

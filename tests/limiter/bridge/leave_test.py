@@ -80,6 +80,18 @@ class Leave(Case):
         send(relay, 20)
         self.assertEqual(relay.take(), 0, "the last member has all that the cluster has sent, also after a boot")
 
+    def test_a_renamed_quota_goes_on(self):
+        host = self.host("mta1", QUOTA)
+        self.found(host)
+        relay = self.cluster.worker(0, "relay.example")
+        send(relay, 95)
+        host.write_config(Path(host.config).read_text().replace('[host "relay.example"]', '[limit "new"]\nhosts = relay.example'))
+        self.assertEqual(host.ask("reload", "--wait", "150")[0], 0)
+        self.leave(host)
+        host.start(found=False)
+        send(relay, 5)
+        self.assertEqual(relay.take(), 0)
+
     def test_the_others_are_gone(self):
         first, second = self.host("mta1", Cluster.LIMITS + QUOTA), self.host("mta2")
         self.add(second, self.found(first))

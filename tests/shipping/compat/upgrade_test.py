@@ -119,6 +119,23 @@ class Rolling(Upgrade):
         self.use_quota(self.hosts[0], QUOTA - 150)
         self.assertEqual([self.sends(host, "--host", "quota.example", wait=1) for host in self.hosts], [False] * 3)
 
+    def test_a_quota_that_is_renamed_meanwhile_goes_on(self):
+        self.use_quota(self.hosts[0], 200)
+        for worker in self.workers:
+            worker.close()
+        for host in self.hosts:
+            host.write_config(Path(host.config).read_text().replace('[host "quota.example"]', '[limit "new"]\nhosts = quota.example'))
+        for host in self.hosts[:2]:
+            self.upgrade(host)
+        self.hosts[0].ask("reload", "--all", "--wait", "3")
+        self.use_quota(self.hosts[2], 50)
+        self.assertEqual([self.sends(host, "--host", "quota.example", "--recipients", "51", wait=1) for host in self.hosts], [False] * 3)
+
+        self.upgrade(self.hosts[2])
+        wait_for("the commit", lambda: all("pending" not in host.status() for host in self.hosts))
+        self.use_quota(self.hosts[1], 50)
+        self.assertEqual([self.sends(host, "--host", "quota.example", wait=1) for host in self.hosts], [False] * 3)
+
 
 class Single(Upgrade):
     def test_both_releases_share_a_segment(self):
