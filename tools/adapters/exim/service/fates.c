@@ -8,21 +8,23 @@
 #include "conf/base/address_name.h"
 #include "shm/monitor/mail/sender_tally.h"
 
-static struct sender_mail mail_of(const struct request *request, const struct identity *identity) {
-    return (struct sender_mail){.sender = identity->sender,
+/* The name of its sender is valid until the next call. */
+static struct sender_mail mail_of(const struct request *request) {
+    static struct identity identity;
+
+    identity = identity_split(request->to.binding);
+    return (struct sender_mail){.sender = identity.sender,
                                 .age_s = request->queued_ms / MS_PER_S,
                                 .is_automatic = part_of(request)->is_automatic};
 }
 
 static void note_recipients(const struct request *request, enum fate fate, unsigned recipients) {
-    const struct identity identity = identity_split(request->to.binding);
-    const struct sender_mail mail = mail_of(request, &identity);
+    const struct sender_mail mail = mail_of(request);
     sender_tally_note(&mail, fate, recipients, service_clock() / MS_PER_S);
 }
 
 static void note_bounce(const struct request *request, enum fate fate) {
-    const struct identity identity = identity_split(request->to.binding);
-    const struct sender_mail mail = mail_of(request, &identity);
+    const struct sender_mail mail = mail_of(request);
     sender_tally_note_bounce(&mail, empty_if_null(request->recipient), fate,
                              service_clock() / MS_PER_S);
 }
@@ -52,8 +54,7 @@ void fates_note_tried(struct part *part, const struct request *request) {
 }
 
 void fates_note_held_bounce(const struct request *request) {
-    const struct identity identity = identity_split(request->to.binding);
-    const struct sender_mail mail = mail_of(request, &identity);
+    const struct sender_mail mail = mail_of(request);
     sender_tally_note_held_bounce(&mail, empty_if_null(request->recipient), /* recipients = */ 1,
                                   service_clock() / MS_PER_S);
 }

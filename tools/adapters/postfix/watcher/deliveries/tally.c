@@ -2,14 +2,13 @@
 /* Turn the events of jobs into the fates of their recipients: see tally.h. */
 #include "tools/adapters/postfix/watcher/deliveries/tally.h"
 
-#include <inttypes.h>
-#include <stdio.h>
 #include <string.h>
 #include <time.h>
 
 #include "base/macros.h"
 #include "base/time_units.h"
 #include "shm/monitor/mail/sender_tally.h"
+#include "shm/util/text.h"
 #include "tools/adapters/lib/service/events.h"
 #include "tools/adapters/postfix/watcher/base/segment.h"
 #include "tools/adapters/postfix/watcher/queue/senders.h"
@@ -30,17 +29,6 @@ static void settle(struct job *job, enum fate fate, unsigned recipients) {
     }
 }
 
-struct recipient_name {
-    char text[sizeof "ffffffffffffffff"];
-};
-
-static struct recipient_name name_recipient(uint64_t hash) {
-    struct recipient_name name;
-
-    (void)snprintf(name.text, sizeof name.text, "%" PRIx64, hash);
-    return name;
-}
-
 void tally_note_accepted(struct job *job, unsigned recipients) {
     settle(job, FATE_ACCEPTED, recipients);
 }
@@ -52,7 +40,7 @@ void tally_note_bounce(struct job *job, const struct request *bounced) {
                                : sender_tally_fate_of_reply(bounced->reply);
 
     mail.is_automatic |= bounced->is_automatic;
-    sender_tally_note_bounce(&mail, name_recipient(bounced->recipient).text, fate, now / MS_PER_S);
+    sender_tally_note_bounce(&mail, text_hex(bounced->recipient).text, fate, now / MS_PER_S);
     if (fate != FATE_REJECTED && !mail.is_automatic) {
         senders_note_unknown(job->sender, job->envelope, /* recipients = */ 1);
     }
@@ -69,8 +57,7 @@ void tally_note_held(struct job *job) {
         sender_tally_note_paused(job->sender, now / MS_PER_S);
     } else if (has_no_domain && !job->is_automatic && !job_sender_is_paused(job)) {
         const uint64_t part = table_key(table_key(0, job->queue_id), job->request.domain);
-        sender_tally_note_held_bounce(&mail, name_recipient(part).text, job->unsettled,
-                                      now / MS_PER_S);
+        sender_tally_note_held_bounce(&mail, text_hex(part).text, job->unsettled, now / MS_PER_S);
         /* These also wait themselves. */
         senders_note_unknown(job->sender, job->envelope, 2 * job->unsettled);
     }
