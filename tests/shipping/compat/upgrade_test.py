@@ -136,6 +136,17 @@ class Rolling(Upgrade):
         self.use_quota(self.hosts[1], 50)
         self.assertEqual([self.sends(host, "--host", "quota.example", wait=1) for host in self.hosts], [False] * 3)
 
+    def test_both_releases_share_a_pace(self):
+        new, old, _ = self.hosts
+        self.upgrade(new)
+        new_worker = self.cluster.worker(0)
+        self.cluster.wait_sessions([new_worker, *self.workers])
+        for worker, other in (new_worker, old), (self.workers[1], new):
+            self.move_all_slots_to(worker)
+            wait_for("the pace", lambda worker=worker, other=other: worker.ask("bounce 2") and "slowed" in other.ask("override", "list")[1])
+            self.do(other, "override", "clear", "--host", "mx.example.com")
+            wait_for("its end", lambda: not any("after the reply" in host.ask("override", "list")[1] for host in self.hosts))
+
 
 class Single(Upgrade):
     def test_both_releases_share_a_segment(self):
