@@ -155,7 +155,7 @@ static void warn(struct parse *parse, const struct conf_limit *rate,
     char lines[LINES_SIZE] = "";
 
     const struct stanza *stanza = find_stanza_of(parse, rate);
-    if (stanza == NULL || stanza->option[rate->option].is_imported) {
+    if (stanza == NULL) {
         return;
     }
 

@@ -259,10 +259,6 @@ void read_lines(struct parse *parse, const char *text, size_t size) {
             parser_begin_drop_in_file(parse, line + strlen(FILES_MARK));
         }
 
-        if (*line == ';' && strstr(line, IMPORT_MARK) != NULL) {
-            parse->is_imported = true;
-        }
-
         /* conf_load_location() reads only two options, and ignores errors in all other lines. */
         parse->errors.quiet =
             parse->source == SOURCE_LOCATION && !sets_segment_location(parse, line);

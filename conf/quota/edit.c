@@ -22,6 +22,8 @@
 struct plan {
     struct quota_edit *edit;
     char **stored;        /* for each of current->limit, its stem in the list; NULL: it has none */
+    char **next_stored;   /* the same for next->limit */
+    size_t list_length;   /* of the new list */
     bool *is_successor;   /* for each of next->limit */
     struct stems chosen;  /* of steps 1 and 2 */
     struct stems renamed; /* in either list. While both files are in force, so are both lists */
@@ -53,16 +55,18 @@ static const char *stored_stem(const struct plan *plan, const struct conf_limit 
     return buffer;
 }
 
-/* Let a limit of the new file count under this stem. @return false: no memory, or no room */
+/* Let a limit of the new file count under this stem. @return false: no memory */
 static bool choose_stem(struct plan *plan, const struct conf_limit *limit, const char *stem) {
     const unsigned parts = renamed_dividing_parts(limit);
     char name[SLOTSHARE_COUNTER_MAX + 1];
 
     renamed_name_stem(limit, name);
     if (strcmp(name, stem) != 0) {
+        char **line = &plan->next_stored[limit - plan->edit->next->limit];
         renamed_name_section(limit, name);
-        if (!renamed_add(&plan->edit->list, name, stem) ||
-            !stems_add(&plan->renamed, stem, parts)) {
+        plan->list_length += strlen(name) + strlen(stem) + strlen(" \n");
+        *line = strdup(stem);
+        if (*line == NULL || !stems_add(&plan->renamed, stem, parts)) {
             return false;
         }
     }
@@ -117,7 +121,7 @@ static bool pass_stems_to_successors(struct plan *plan) {
 
     for (size_t i = 0; i < edit->current->limits; i++) {
         const struct conf_limit *old = &edit->current->limit[i];
-        if (edit->successor[i] == NULL || edit->list.renamed_length > RENAMED_TEXT_MAX / 4 * 3) {
+        if (edit->successor[i] == NULL || plan->list_length > RENAMED_TEXT_MAX / 4 * 3) {
             continue;
         }
         if (stems_overlap(&plan->chosen, stored_stem(plan, old, buffer),
@@ -163,23 +167,49 @@ static bool give_stems_to_new_limits(struct plan *plan) {
     return true;
 }
 
+/* The digest depends on the order of the lines. So it is that of the limits, and not that of the
+ * steps above, which differs when the same limits are loaded again. */
+static bool write_list(const struct plan *plan) {
+    const struct conf *next = plan->edit->next;
+    char section[SLOTSHARE_COUNTER_MAX + 1];
+
+    for (size_t i = 0; i < next->limits; i++) {
+        if (plan->next_stored[i] == NULL) {
+            continue;
+        }
+        renamed_name_section(&next->limit[i], section);
+        if (!renamed_add(&plan->edit->list, section, plan->next_stored[i])) {
+            return false;
+        }
+    }
+    return true;
+}
+
+static void free_stems(char **stem, size_t count) {
+    for (size_t i = 0; stem != NULL && i < count; i++) {
+        free(stem[i]);
+    }
+    free(stem);
+}
+
 bool quota_edit_plan(const struct conf *current, const char *renamed, const struct conf *next,
                      struct quota_edit *out) {
     *out = (struct quota_edit){.current = current,
                                .next = next,
                                .successor = quota_find_successors(current, next),
                                .continues = calloc(next->limits + 1, sizeof(void *))};
-    struct plan plan = {.edit = out, .stored = calloc(current->limits + 1, sizeof(char *))};
+    struct plan plan = {.edit = out,
+                        .stored = calloc(current->limits + 1, sizeof(char *)),
+                        .next_stored = calloc(next->limits + 1, sizeof(char *))};
 
-    const bool is_done = out->successor != NULL && out->continues != NULL && plan.stored != NULL &&
-                         read_former_list(&plan, renamed) && mark_successors(&plan) &&
+    const bool has_memory = out->successor != NULL && out->continues != NULL &&
+                            plan.stored != NULL && plan.next_stored != NULL;
+    const bool is_done = has_memory && read_former_list(&plan, renamed) && mark_successors(&plan) &&
                          keep_stems(&plan) && pass_stems_to_successors(&plan) &&
-                         give_stems_to_new_limits(&plan);
+                         give_stems_to_new_limits(&plan) && write_list(&plan);
 
-    for (size_t i = 0; plan.stored != NULL && i < current->limits; i++) {
-        free(plan.stored[i]);
-    }
-    free(plan.stored);
+    free_stems(plan.stored, current->limits);
+    free_stems(plan.next_stored, next->limits);
     free(plan.is_successor);
     stems_free(&plan.chosen);
     stems_free(&plan.renamed);

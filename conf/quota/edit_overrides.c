@@ -124,9 +124,6 @@ bool quota_edit_apply(const struct quota_edit *edit, struct conf_changes *change
     }
     conf_changes_free(&moved);
 
-    if (edit->list.renamed != NULL && changes->version == 0) {
-        changes->version = 1; /* or the list would not be written */
-    }
     return is_done && renamed_set(changes, edit->list.renamed);
 }
 

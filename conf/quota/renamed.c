@@ -111,6 +111,9 @@ bool renamed_set(struct conf_changes *changes, const char *list) {
     free(changes->renamed);
     changes->renamed = copy;
     changes->renamed_length = copy != NULL ? strlen(copy) : 0;
+    if (copy != NULL && changes->version == 0) {
+        changes->version = 1; /* version 0 says that there are no changes */
+    }
     return true;
 }
 

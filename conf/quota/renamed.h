@@ -11,8 +11,8 @@
  *
  * A *stem* is the part of these names that all counters of one limit share, such as
  * limit:relay,messages. conf_changes.renamed lists each limit whose stored stem is not its own, in
- * a line "SECTION STEM". Edits write that list (edit.h). It is part of the digest, so all members
- * count under the same names.
+ * a line "SECTION STEM", in the order of the limits. Edits write that list (edit.h). It is part of
+ * the digest, so all members count under the same names.
  *
  * Invariant: no other limit has a counter whose stored name can come from a stem in the list.
  */

@@ -47,7 +47,6 @@ static bool copy_active_overrides_to_config(const struct ruleset *rules, struct 
     const bool is_copied = ruleset_read_changes(rules, &changes) == 0 &&
                            put_active_overrides(&changes, now, conf) &&
                            renamed_set(&conf->changes, changes.renamed);
-    conf->changes.version += changes.renamed != NULL; /* version 0 is not written */
     conf_changes_free(&changes);
 
     return is_copied && conf_changes_apply(conf) == 0;

@@ -56,11 +56,16 @@ static void pass_throttle_to_core(struct daemon *daemon, uint32_t key, int32_t t
 
 enum { NOT_IN_SEGMENT = 0 };
 
+static struct counter_text name_for_log(const struct daemon *daemon, uint32_t key) {
+    const char *name = counter_ids_name(daemon->keys, key);
+    return control_as_written(daemon->control, name != NULL ? name : "");
+}
+
 /* result: the negative error of control_share_set(), or NOT_IN_SEGMENT */
 static void log_share_failure(struct daemon *daemon, uint32_t key, int32_t result) {
     if (log_rate_try_take_line(&daemon->share_rate, daemon->now, COMPLAIN_MS)) {
         log_event(daemon->log, LOG_LEVEL_ERROR, "share_not_set", "counter",
-                  counter_ids_name(daemon->keys, key), "reason",
+                  name_for_log(daemon, key).text, "reason",
                   result == NOT_IN_SEGMENT
                       ? "the table of counters is full, or no limit has this counter"
                       : slotshare_strerror(result),
@@ -91,9 +96,9 @@ static void write_share_to_segment(struct daemon *daemon, uint32_t key, int32_t 
         return;
     }
 
-    log_event(daemon->log, LOG_LEVEL_DEBUG, "share_set", "counter",
-              counter_ids_name(daemon->keys, key), "share", log_format_int(share).text, "in_use",
-              log_format_int(in_use).text, "grant", log_format_uint(grant).text, NULL);
+    log_event(daemon->log, LOG_LEVEL_DEBUG, "share_set", "counter", name_for_log(daemon, key).text,
+              "share", log_format_int(share).text, "in_use", log_format_int(in_use).text, "grant",
+              log_format_uint(grant).text, NULL);
 
     /* Without the throttle, the core would hide what an observed counter has above its share. */
     pass_throttle_to_core(daemon, key, control_counter_throttled_limit(daemon->control, index));
@@ -146,7 +151,8 @@ static void warn_of_limit_mismatch(struct daemon *daemon, uint64_t member_hash, 
     }
     (void)snprintf(option, sizeof option, "cluster_max_outbound_connections, %s", where);
     log_event(daemon->log, LOG_LEVEL_WARNING, "limits_differ", "member",
-              daemon_member_name(daemon, member_hash), "counter", name, "option_here",
+              daemon_member_name(daemon, member_hash), "counter",
+              known ? control_as_written(daemon->control, name).text : name, "option_here",
               known ? option : NULL, "limit_here", known ? log_format_int(match.limit).text : NULL,
               "limit_there", log_format_int(their_limit).text, "reason",
               "the files of the members differ; the lowest limit of all counts", "suppressed",
@@ -174,9 +180,10 @@ static void log_refused_slot(struct daemon *daemon, const struct control_counter
         return;
     }
 
-    if (slotshare_explain_counter(daemon->own.handle, counter->name, &why) == SLOTSHARE_OK &&
+    const struct counter_text name = control_as_written(daemon->control, counter->name);
+    if (slotshare_explain_counter(daemon->own.handle, name.text, &why) == SLOTSHARE_OK &&
         !why.would_admit) {
-        log_event(daemon->log, LOG_LEVEL_DEBUG, "refused", "what", "slot", "counter", counter->name,
+        log_event(daemon->log, LOG_LEVEL_DEBUG, "refused", "what", "slot", "counter", name.text,
                   "reason", why.reason, NULL);
     }
 }
@@ -273,7 +280,8 @@ static void drain_core_actions(struct daemon *daemon) {
 static void report_key_table_full(struct daemon *daemon, const char *name) {
     daemon->keys_full_at = daemon->now;
     if (log_rate_try_take_line(&daemon->keys_rate, daemon->now, COMPLAIN_MS)) {
-        log_event(daemon->log, LOG_LEVEL_ERROR, "counter_not_followed", "counter", name, "reason",
+        log_event(daemon->log, LOG_LEVEL_ERROR, "counter_not_followed", "counter",
+                  control_as_written(daemon->control, name).text, "reason",
                   "more contended counters than the bridge has room for", "room",
                   log_format_uint(daemon->keys_max).text, "suppressed",
                   log_format_uint(daemon->keys_rate.omitted_before).text, NULL);

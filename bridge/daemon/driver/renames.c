@@ -87,9 +87,16 @@ static uint64_t epoch_of_member(const struct daemon *daemon, const struct member
     return state.epoch;
 }
 
-bool daemon_renames_are_needed_by(const struct daemon *daemon, const struct member *member) {
-    /* An empty list counts, too: the member may see a rename in two edits that it has missed. */
-    return epoch_of_member(daemon, member) < daemon->configs.epoch;
+/* An empty list counts, too: the member may see a rename in two edits that it has missed. */
+bool daemon_renames_are_due_for(struct daemon *daemon, const struct member *member) {
+    enum { REPEAT_MS = 10000 }; /* a member with an old file can stay behind for days */
+
+    if (daemon->now < daemon->changes.renamed_next ||
+        epoch_of_member(daemon, member) >= daemon->configs.epoch) {
+        return false;
+    }
+    daemon->changes.renamed_next = daemon->now + REPEAT_MS;
+    return true;
 }
 
 bool daemon_renames_learn(struct daemon *daemon, const struct member *member, const char *list) {
@@ -113,12 +120,4 @@ bool daemon_renames_learn(struct daemon *daemon, const struct member *member, co
     changes->renamed_ahead = copy;
     changes->epoch_ahead = epoch;
     return true;
-}
-
-void daemon_renames_begin_with(struct daemon *daemon, const char *list) {
-    struct conf_changes *changes = &daemon->changes.now;
-
-    if (list != NULL && renamed_set(changes, list) && changes->version == 0) {
-        changes->version = 1; /* or the list would not be written */
-    }
 }

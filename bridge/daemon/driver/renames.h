@@ -20,11 +20,8 @@ int daemon_changes_for_members(const struct daemon *daemon, struct conf_changes 
 /** Move and end overrides, just before the pending configuration replaces the committed one. */
 void daemon_renames_commit(struct daemon *daemon);
 
-/** Return whether this member must be sent the list. */
-bool daemon_renames_are_needed_by(const struct daemon *daemon, const struct member *member);
+/** Return whether this member must be sent the list now. */
+bool daemon_renames_are_due_for(struct daemon *daemon, const struct member *member);
 
 /** Note the list that a member has sent. @return true: this node's proposal changes */
 bool daemon_renames_learn(struct daemon *daemon, const struct member *member, const char *list);
-
-/** Give the first configuration of a new cluster this list. */
-void daemon_renames_begin_with(struct daemon *daemon, const char *list);

@@ -397,7 +397,7 @@ void daemon_changes_receive(struct daemon *daemon, const struct member *member,
         /* If the lists still differ, the member lacks something of this one. */
         if (!daemon->due.list) {
             daemon->due.list = message->sum != conf_changes_checksum(&changes->now) ||
-                               daemon_renames_are_needed_by(daemon, member);
+                               daemon_renames_are_due_for(daemon, member);
         }
     } else if (log_rate_try_take_line(&changes->bad_rate, daemon->now, COMPLAIN_MS)) {
         log_event(daemon->log, LOG_LEVEL_WARNING, "changes_refused", "member", member->name,

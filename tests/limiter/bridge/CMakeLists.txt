@@ -106,6 +106,6 @@ slotshare_label(quick bridge_log bridge_totals bridge_state bridge_week bridge_j
 slotshare_long(65 bridge_end_to_end)
 slotshare_long(35 bridge_postmaster bridge_net_tls bridge_reload bridge_reload_in_join bridge_tls)
 slotshare_long(20 bridge_page bridge_mail bridge_changes bridge_flood bridge_wrong_file)
-slotshare_long(115 bridge_joins bridge_patch_day bridge_year)
+slotshare_long(115 bridge_edits bridge_joins bridge_patch_day bridge_year)
 slotshare_long(60 bridge_back_off bridge_learning bridge_enroll bridge_leave bridge_maintenance bridge_raise bridge_rates bridge_set_used)
 slotshare_long(12 bridge_who bridge_later bridge_see bridge_watchdog bridge_web bridge_upgrade)

@@ -4,10 +4,12 @@
 
 The class Drawn draws files and edits by a seed, and compares the mail that leaves with a model. SLOTSHARE_EDIT_SEEDS=1-50 runs more."""
 import collections
+import contextlib
 import dataclasses
 import json
 import os
 import random
+import re
 import signal
 import subprocess
 import unittest
@@ -34,8 +36,9 @@ def each(name, *lines):
 class Site(unittest.TestCase):
     hosts = 1
 
-    def begin(self, limits, spare=0, **timers):
-        self.cluster = self.enterContext(Cluster(start=False, count=self.hosts + spare, **timers))
+    def begin(self, limits, spare=0, node=""):
+        self.cluster = self.enterContext(Cluster(start=False, count=self.hosts + spare))
+        self.node_lines = node
         self.nodes = self.cluster.nodes[:self.hosts]
         self.first = self.nodes[0]
         self.port = free_ports(1)[0]
@@ -55,7 +58,7 @@ class Site(unittest.TestCase):
             text = f"[node]\n{node.places()}{OTHER}{limits}"
             if self.hosts > 1:
                 text = self.cluster.config_of(node, OTHER + limits, self.nodes)
-            page = f"http = http://127.0.0.1:{self.port}\nrecord_senders = yes\n" if node is self.first else ""
+            page = f"http = http://127.0.0.1:{self.port}\nrecord_senders = yes\n{self.node_lines}" if node is self.first else ""
             node.write_config(text.replace("[node]\n", "[node]\n" + page))
 
     def type(self, *words, node=None, status=0):
@@ -172,6 +175,14 @@ class SingleHost(Site):
         self.first.write_config(text[:text.index(OTHER)])
         self.assertRegex(check(), "would refuse this: .* sets no limits")
 
+    def test_a_file_that_may_be_cut_off_lowers_a_renamed_quota(self):
+        self.begin(limit("old"), node="follow = yes\n")
+        self.send(5)
+        self.reload(limit("new"))
+        self.write(limit("new").replace("9/day\n", "5/day"), [self.first])
+        wait_for("the lower limit", lambda: json.loads(self.first.ask("explain", "limit:new,messages", "--json")[1])["limit"] == 5)
+        self.assertFalse(self.leaves(self.first, 0.3))
+
     def answers(self):
         commands = (("explain", "--host", HOST, "--sender", "bob", "--json"), ("explain", "limit:newrelay,messages"), ("sender", "bob"),
                     ("sender", "--json"), ("status",), ("override", "list", "--json"))
@@ -182,6 +193,8 @@ class SingleHost(Site):
         for path in "metrics", "page.json", "page.json?counter=limit:newrelay,messages", "senders.json?name=bob":
             with browser.open(f"http://127.0.0.1:{self.port}/{path}") as page:
                 found[path] = page.read().decode()
+            if path.startswith("page.json"):  # its log has the names of the time, and so the former ones until the edit
+                found[path] = re.sub(r'"events":\[.*"config_committed".*?}', "", found[path])
         return found
 
     def test_operators_see_only_the_new_names(self):
@@ -197,7 +210,11 @@ class SingleHost(Site):
         self.send(1)
         wait_for("the problem", lambda: not self.leaves(self.first, 0.3) and "limit:newplan,sender:bob,messages" in self.answers()["problems"])
         # Some answers are from a sample that the bridge takes every few seconds.
-        wait_for("only new names", lambda: all("new" in answer and "former" not in answer for answer in self.answers().values()))
+        def wrong():
+            return {asked: answer for asked, answer in self.answers().items() if "new" not in answer or "former" in answer}
+        with contextlib.suppress(AssertionError):
+            wait_for("only new names", lambda: not wrong())
+        self.assertEqual(wrong(), {})
 
         self.assertIn("limit:newrelay,messages: 8 of 9 used", self.type("quota", "set-used", "limit:newrelay,messages", "8"))
         self.assert_rest(1, sender="eve")
@@ -219,6 +236,13 @@ class ThreeHosts(SingleHost):
         self.start([self.first])
         self.settle()
         self.assert_rest(3 - left)
+
+    def test_a_comment_on_one_member_needs_no_commit(self):
+        limits = [limit(name, f"hosts = {host}.example", "message_rate = 9/day") for name, host in zip("abzy", "abab", strict=True)]
+        self.begin("".join(limits[:2]))
+        self.reload("".join(limits[2:]))
+        self.write("".join(limits[2:]) + "; a comment\n", [self.first])
+        self.assertIn("in force already", self.type("reload"))
 
     def test_a_pause_without_the_bridge_keeps_the_usage(self):
         self.begin(limit("old"))

@@ -215,6 +215,10 @@ TEST(drawn_edits_keep_counters_apart) {
         }
 
         struct conf *next = load_as_edit(current, file);
+        struct conf *again = load_as_edit(next, file);
+        assert_true(conf_digest(again) == conf_digest(next));
+        conf_free(again);
+
         const struct ruleset rules[] = {compile(current), compile(next), compile(plain)};
         assert_true(quota_edit_plan(current, current->changes.renamed, next, &edit));
         for (size_t i = 0; i < ARRAY_SIZE(mail); i++) {

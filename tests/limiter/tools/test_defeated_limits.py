@@ -184,14 +184,6 @@ class Quotas(CheckCase):
             with self.subTest(text):
                 self.assertEqual(self.findings(text), [])
 
-    def test_an_imported_rate_is_meant_to_replace_it(self) -> None:
-        source = self.config('Outbound_Throttle_Messages = "500/86400"\nDomain "far.example" {\nOutbound_Throttle_Messages = "2/1"\n}\n')
-        imported = self.call(SLOTSHARE, "import", source)[1]
-        self.assertEqual(self.findings(imported), [])
-        self.assertEqual(len(self.findings(imported.partition("\n")[2])), 1)
-        added = '[domain "*.test"]\nmessage_rate = 500/day\n[domain "a.test"]\nmessage_rate = 2/s\n'
-        self.assertEqual(len(self.findings(imported + added)), 1)
-
 
 if __name__ == "__main__":
     unittest.main()

@@ -19,7 +19,7 @@
 #include "tools/adapters/postfix/watcher/queue/table.h"
 
 enum {
-    WARNING_BYTES = 512,
+    WARNING_BYTES = 1024, /* as in a report; the command at its end must not be cut */
     MESSAGES_MAX = 1000,  /* further ones wait for Postfix's own retry */
     CHECK_EVERY_MS = 3000 /* also the time that Postfix gets to defer a message */
 };
