@@ -208,7 +208,8 @@ class SingleHost(Site):
             return {row["counter"]: row["cluster_in_use"] for row in found if "limit:" in row["counter"]}
         wait_for("the whole usage", lambda: usage() == {"limit:newrelay,messages": 4, "limit:newplan,sender:bob,messages": 4})
         self.send(1)
-        wait_for("the problem", lambda: not self.leaves(self.first, 0.3) and "limit:newplan,sender:bob,messages" in self.answers()["problems"])
+        wait_for("the problem",
+                 lambda: not self.leaves(self.first, 0.3) and "limit:newplan,sender:bob,messages" in self.answers()["problems"])
         # Some answers are from a sample that the bridge takes every few seconds.
         def wrong():
             return {asked: answer for asked, answer in self.answers().items() if "new" not in answer or "former" in answer}

@@ -330,9 +330,9 @@ const struct command command_check = {
         "Prints all errors on standard error, as 'file:line: message'. If there are none,\n"
         "prints a summary on standard output, and then each limit in words. Prints a warning for\n"
         "each valid line that looks like a mistake, for a warm-up that has ended, and for a\n"
-        "relayhost or _rate_delay of Postfix that defeats a limit. It also warns if the host's own\n"
-        "file cannot follow what is in force. The default FILE is /etc/slotshare/slotshare.ini, or\n"
-        "else the same below /usr/local.\n"
+        "relayhost or _rate_delay of Postfix that defeats a limit. It also warns if the host's\n"
+        "own file cannot follow what is in force. The default FILE is\n"
+        "/etc/slotshare/slotshare.ini, or else the same below /usr/local.\n"
         "\n"
         "With --bridge or --cluster, hours that close some mail for good are printed, but do not\n"
         "change the exit status, because a host still starts with such a file.",
