@@ -121,7 +121,7 @@ static bool pass_stems_to_successors(struct plan *plan) {
 
     for (size_t i = 0; i < edit->current->limits; i++) {
         const struct conf_limit *old = &edit->current->limit[i];
-        if (edit->successor[i] == NULL || plan->list_length > RENAMED_TEXT_MAX / 4 * 3) {
+        if (edit->successor[i] == NULL || plan->list_length > (size_t)RENAMED_TEXT_MAX / 4 * 3) {
             continue;
         }
         if (stems_overlap(&plan->chosen, stored_stem(plan, old, buffer),

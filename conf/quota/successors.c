@@ -100,13 +100,14 @@ static bool are_disjoint(const struct names *a, const struct names *b) {
 }
 
 /* Return whether `other` has this quota in the same section. It may have given that section to
- * another one, as when two names are swapped. */
+ * another one, as when two names are swapped. With another window, the ranks of pairs decide. */
 static bool stays_in_section(const struct conf *conf, const struct conf_limit *limit,
                              const struct conf *other) {
     const struct conf_limit *same = quota_find_in_section(other, limit);
     struct names ours;
     struct names theirs;
-    if (same == NULL || renamed_dividing_parts(same) != renamed_dividing_parts(limit)) {
+    if (same == NULL || same->seconds != limit->seconds ||
+        renamed_dividing_parts(same) != renamed_dividing_parts(limit)) {
         return false;
     }
 
@@ -252,6 +253,7 @@ static bool list_pairs(const struct keys *removed, const struct keys *added, str
 }
 
 enum { RANK_NONE = 0, RANK_POSSIBLE = 1, SAME_KINDS = 2, SAME_NAMES = 4, SAME_WINDOW = 8 };
+enum { RANK_SAME_SECTION = SAME_WINDOW | SAME_NAMES }; /* only a twin in both is better */
 
 /* The window weighs most, because an hourly and a daily quota often have the same names. */
 static unsigned rank_of_pair(const struct conf *current, const struct conf *next,
@@ -263,6 +265,9 @@ static unsigned rank_of_pair(const struct conf *current, const struct conf *next
 
     if (are_disjoint(&before, &after)) {
         return RANK_NONE;
+    }
+    if (section_compare(pair->removed, pair->added) == 0) {
+        return RANK_SAME_SECTION;
     }
 
     unsigned rank = RANK_POSSIBLE;
@@ -313,6 +318,13 @@ const struct conf_limit **quota_find_successors(const struct conf *current,
         if (pair->rank != RANK_NONE && successor[from] == NULL && !is_taken[to]) {
             successor[from] = pair->added;
             is_taken[to] = true;
+        }
+    }
+
+    /* A quota that stays in its section needs no successor. */
+    for (size_t i = 0; successor != NULL && i < current->limits; i++) {
+        if (successor[i] != NULL && section_compare(&current->limit[i], successor[i]) == 0) {
+            successor[i] = NULL;
         }
     }
 

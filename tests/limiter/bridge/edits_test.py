@@ -156,6 +156,22 @@ class SingleHost(Site):
         self.assert_rest(3)
         self.assert_rest(1, sender="eve")
 
+    def test_the_names_of_an_hourly_and_a_daily_quota_are_swapped(self):
+        def plans(hourly, daily):
+            return limit(hourly, "count_per = sender", "message_rate = 4/h") + each(daily)
+        self.begin(plans("a", "b"))
+        self.send(3)
+        self.override("set", "50", "--sender", "bob", "--limit", "b", "--rate", "messages", "--for", "1h")
+        self.assertIn('[limit "a"] for messages keeps the usage of [limit "b"]', self.reload(plans("b", "a")))
+        self.assert_rest(1)
+
+    def test_a_quota_with_another_window_is_not_taken_for_renamed(self):
+        self.begin(each("plan", "senders = bob eve"))
+        self.send(4)
+        answer = self.reload(each("plan", "senders = bob eve").replace("6/day", "5/h") + each("other", "senders = eve"))
+        self.assertNotIn("keeps the usage", answer)
+        self.assert_rest(1)
+
     def test_each_override_that_ends_is_named(self):
         customers = [f"c{number}@shop.example" for number in range(7)]
         self.begin(each("each"))
@@ -219,6 +235,29 @@ class SingleHost(Site):
 
         self.assertIn("limit:newrelay,messages: 8 of 9 used", self.type("quota", "set-used", "limit:newrelay,messages", "8"))
         self.assert_rest(1, sender="eve")
+
+
+class ClosingHours(Site):
+    def refusal(self, advice):
+        def find():
+            return [entry for entry in self.first.status()["trouble"] if entry["kind"] == "file-refused" and advice in entry["advice"]]
+        return wait_for(advice, find)[0]
+
+    def test_status_knows_whether_closing_hours_are_in_force(self):
+        self.begin(each("plan"))
+        self.write("".join(limit(hours, f"hosts = {HOST}", f"hours = {hours} UTC") for hours in ("8-20", "20-8")))
+        self.assertIn("never open together", self.refusal("correct it, then load it")["cost"])
+
+        self.shut_down(self.nodes)
+        self.type("run", "--config", self.first.config, "--host", "mx.elsewhere.example", "true")
+        self.start(self.nodes)
+        command = self.refusal("such hours are in force")["command"]
+        self.assertFalse(self.leaves(self.first, 0.3))
+
+        self.write(each("plan"))
+        subprocess.run([self.first.slotshare, *command.split()[1:]], capture_output=True, check=True)
+        self.send(1)
+        wait_for("its end", lambda: "file-refused" not in json.dumps(self.first.status()["trouble"]))
 
 
 class ThreeHosts(SingleHost):
