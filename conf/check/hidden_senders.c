@@ -173,10 +173,22 @@ static bool is_hidden(const struct conf *conf, const struct conf_limit *own,
     if (conf->clustered && conf_is_per_node(general->option) && !conf_is_per_node(own->option)) {
         counters *= conf->members;
     }
-    return rate_admits_within(general, own->seconds) < (own->limit + counters - 1) / counters;
+    const int64_t of_one = rate_admits_within(general, own->seconds);
+    return of_one < own->limit && of_one * counters < own->limit;
 }
 
 /* ---- the warning ---- */
+
+/* An exception takes all mail of a sender out of the general limit, not only that of `own`. */
+static bool lists_more_than_senders(const struct conf *conf, const struct conf_limit *own) {
+    for (uint32_t i = 0; i < own->selectors; i++) {
+        const unsigned part = conf->selector[own->selector + i].part;
+        if (part != CONF_PART_SENDER && part != CONF_PART_NOT_SENDER) {
+            return true;
+        }
+    }
+    return false;
+}
 
 static void warn(struct parse *parse, const struct conf_limit *own, const struct overlap *overlap,
                  const char *names) {
@@ -187,16 +199,18 @@ static void warn(struct parse *parse, const struct conf_limit *own, const struct
     if (own->limit >= 0) {
         (void)snprintf(subject, sizeof subject, "these %d", (int)own->limit);
     }
-    errors_add(&parse->warnings, own->line,
-               "%s cannot be reached, because %s (%s) allows only %d %s per %s: so that it no "
-               "longer counts any of that mail, %s%s%s",
-               subject, section_format_header(general, header),
-               errors_format_location(&parse->errors, general->line, own->line).text,
-               (int)general->limit, name_option[general->option].unit,
-               value_format_window(general->seconds).text,
-               overlap->is_listed ? "remove \"" : "add \"senders = ", names,
-               overlap->is_listed ? "\" from its senders, or the section if it has no others"
-                                  : "\" there");
+    errors_add(
+        &parse->warnings, own->line,
+        "%s cannot be reached, because %s (%s) allows only %d %s per %s: so that it no "
+        "longer counts any of that mail, %s%s%s%s",
+        subject, section_format_header(general, header),
+        errors_format_location(&parse->errors, general->line, own->line).text, (int)general->limit,
+        name_option[general->option].unit, value_format_window(general->seconds).text,
+        overlap->is_listed ? "remove \"" : "add \"senders = ", names,
+        overlap->is_listed ? "\" from its senders, or the section if it has no others" : "\" there",
+        lists_more_than_senders(parse->conf, own)
+            ? ". That also exempts the other mail of these senders, so give it a [limit], too"
+            : "");
 }
 
 /* Write one warning for each line of names that the general limit must except or drop.

@@ -118,6 +118,11 @@ class Senders(CheckCase):
                 self.assertNotIn(200, self.numbers(mended, "--sender", sender))
                 self.assertIn(200, self.numbers(mended, "--sender", "ann@other.example" if "*" in lines[0] else "ann@acme.example"))
 
+    def test_mail_that_the_line_would_leave_unlimited_is_named(self) -> None:
+        for line, is_named in ("domains = partner.example", True), ("hosts = !store.example", True), ("", False):
+            (warning,) = self.findings(EACH + own("boss", "recipient_rate = 1000/h", line))
+            self.assertEqual("also exempts the other mail" in warning, is_named, warning)
+
     def test_a_name_that_both_list_is_to_be_removed(self) -> None:
         (warning,) = self.findings(EACH + "senders = ann boss\n" + own("boss"))
         self.assertIn('remove "boss" from its senders', warning)
