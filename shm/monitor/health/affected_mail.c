@@ -50,6 +50,11 @@ static const struct {
 };
 
 enum problem_mail problem_mail_of_kind(const char *kind, const char *about) {
+    /* A holder's warning is about a word, or about the counter of a rate, which has a comma. */
+    if (strcmp(kind, "holder") == 0 && strchr(about, ',') != NULL) {
+        return PROBLEM_MAIL_OF_LIMIT;
+    }
+
     for (size_t i = 0; i < ARRAY_SIZE(kinds); i++) {
         if (strcmp(kinds[i].kind, kind) == 0 &&
             (kinds[i].about == NULL || strcmp(kinds[i].about, about) == 0)) {

@@ -84,7 +84,7 @@ struct mail_row {
 };
 
 struct mail_warning {
-    char about[64], text[1024];
+    char about[SLOTSHARE_COUNTER_MAX + 1], text[1024];
     char sender[SLOTSHARE_SENDER_MAX + 1]; /**< whose queued mail it is about; "": none */
 };
 

@@ -29,6 +29,7 @@ struct oversized {
     char queue_id[QUEUE_ID_BYTES];
     char service[SERVICE_BYTES], sender[SENDER_BYTES], domain[NAME_BYTES], host[NAME_BYTES];
     char warning[WARNING_BYTES];
+    char about[SLOTSHARE_COUNTER_MAX + 1]; /* the counter of the limit that is too small */
     unsigned recipients;
     bool is_before_reload; /* Postfix was reloaded after the refusal */
     int64_t refused_at;
@@ -38,7 +39,8 @@ struct oversized {
 static struct table messages;
 
 /* Say which limit is too small, and how to raise it or to split the mail. */
-static void write_warning(FILE *out, const struct route *route, unsigned recipients) {
+static void write_warning(FILE *out, const struct route *route, unsigned recipients,
+                          char about[SLOTSHARE_COUNTER_MAX + 1]) {
     enum { LEAST_PART = 2 }; /* with 1, Postfix's limits of concurrency apply to each recipient */
     struct slotshare_limit limit;
     if (!route_find_smallest_limit(route, recipients, &limit)) {
@@ -47,6 +49,7 @@ static void write_warning(FILE *out, const struct route *route, unsigned recipie
         return;
     }
 
+    (void)snprintf(about, SLOTSHARE_COUNTER_MAX + 1, "%s", limit.counter);
     fprintf(out,
             "%s: the message has %u recipients, but the limit allows only %d, so it cannot leave.",
             limit.counter, recipients, limit.limit);
@@ -84,10 +87,11 @@ void oversized_add(const char *queue_id, const struct route *route, unsigned rec
                                     : table_find(&messages, key);
 
     char warning[WARNING_BYTES] = "";
+    char about[SLOTSHARE_COUNTER_MAX + 1] = "recipients";
     FILE *text = fmemopen(warning, sizeof warning - 1, "w");
     if (text != NULL) {
         fprintf(text, "%s: ", queue_id);
-        write_warning(text, route, recipients);
+        write_warning(text, route, recipients, about);
         (void)fclose(text);
     }
 
@@ -102,6 +106,7 @@ void oversized_add(const char *queue_id, const struct route *route, unsigned rec
     (void)snprintf(message->domain, sizeof message->domain, "%s", route->domain);
     (void)snprintf(message->host, sizeof message->host, "%s", route->host);
     memcpy(message->warning, warning, sizeof warning);
+    memcpy(message->about, about, sizeof about);
     message->recipients = recipients;
     message->is_before_reload = false;
     message->refused_at = now;
@@ -127,10 +132,11 @@ void oversized_end_listing(int64_t began_at) {
     }
 }
 
-static bool has_warning_for_sender(const struct mail_report *report, size_t first,
-                                   const char *sender) {
+static bool has_warning_like(const struct mail_report *report, size_t first,
+                             const struct oversized *message) {
     for (size_t i = first; i < report->warnings; i++) {
-        if (strcmp(report->warning[i].sender, sender) == 0) {
+        if (strcmp(report->warning[i].sender, message->sender) == 0 &&
+            strcmp(report->warning[i].about, message->about) == 0) {
             return true;
         }
     }
@@ -141,8 +147,9 @@ void oversized_add_to_report(struct mail_report *report) {
     const size_t first = report->warnings;
 
     TABLE_FOREACH(struct oversized, message, &messages) {
-        if (!has_warning_for_sender(report, first, message->sender)) {
-            mail_report_add_sender_warning(report, "recipients", message->sender, message->warning);
+        if (!has_warning_like(report, first, message)) {
+            mail_report_add_sender_warning(report, message->about, message->sender,
+                                           message->warning);
         }
     }
 }
