@@ -75,13 +75,12 @@ int config_source_load_single_host(const char *path, struct conf **conf,
     return result;
 }
 
-int config_source_load_for_reload(const char *path, struct conf **conf,
-                                  const struct error_text *error) {
+int config_source_check_hours(const struct conf *conf, const struct error_text *error) {
     struct conf_errors errors = {0};
-    int result = config_source_load_single_host(path, conf, error);
+    int result = SLOTSHARE_OK;
 
-    if (result == SLOTSHARE_OK && conf_hours_close_mail(*conf, &errors)) {
-        result = fail_with_conf_errors(path, &errors, error);
+    if (conf_hours_close_mail(conf, &errors)) {
+        result = fail_with_conf_errors(conf->file, &errors, error);
     }
     conf_errors_free(&errors);
     return result;

@@ -12,9 +12,9 @@
 int config_source_load_single_host(const char *path, struct conf **conf,
                                    const struct error_text *error);
 
-/** The same, but also refuse what only a start accepts (conf/check/closed_hours.h). */
-int config_source_load_for_reload(const char *path, struct conf **conf,
-                                  const struct error_text *error);
+/** Refuse hours that close some mail for good. A reload does that, but a start does not, so that
+ * the other limits of the file apply. @return SLOTSHARE_OK or SLOTSHARE_ECONFIG */
+int config_source_check_hours(const struct conf *conf, const struct error_text *error);
 
 /**
  * Read segment and directory in [node], and nothing else. So the file can be large, and the rest of

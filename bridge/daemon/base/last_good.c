@@ -17,6 +17,7 @@
 #include "bridge/daemon/base/last_good.h"
 #include "conf/base/parser.h"
 #include "conf/check/closed_hours.h"
+#include "include/private/pauses.h"
 
 /* ---- what was loaded ---- */
 
@@ -83,6 +84,15 @@ void daemon_warn_file_refused(struct daemon *daemon, const struct conf_errors *e
     }
     (void)snprintf(daemon->last_good.refused, sizeof daemon->last_good.refused, "%s",
                    errors->count > 0 ? errors->line[0] : "");
+
+    /* After a boot, a worker may have created the segment from the file, before the bridge. */
+    struct slotshare_segment_stat stat;
+    const bool has_segment =
+        daemon->own.name != NULL && segment_reader_stat(&daemon->own, &stat) == SLOTSHARE_OK;
+    struct conf *in_force = has_segment ? slotshare_private_read_config(daemon->own.handle) : NULL;
+    daemon->last_good.closes_mail =
+        in_force != NULL && conf_hours_close_mail(in_force, /* errors = */ NULL);
+    conf_free(in_force);
 }
 
 /* ---- a start with a wrong file ---- */

@@ -367,7 +367,9 @@ void health_check_local(struct daemon *daemon, struct problem_list *out) {
         .kind = "file-refused",
         .level = PROBLEM_WARNING,
         .cost = daemon->last_good.refused,
-        .advice = "the last good one applies; after you have corrected it",
+        .advice = daemon->last_good.closes_mail
+                      ? "such hours are in force, and hold that mail; after you have corrected them"
+                      : "the last good one applies; after you have corrected it",
         .command = daemon->conf->clustered ? "slotshare reload" : reload_command};
 
     problem_write_reload_command(daemon->config_path, reload_command);
@@ -379,7 +381,8 @@ void health_check_local(struct daemon *daemon, struct problem_list *out) {
      * edited file. */
     if (daemon->last_good.refused[0] != '\0') {
         problem_remove(out, problem_list_find(out, refused_facts.kind, NULL, PROBLEM_EDITED));
-        problem_add(out, &refused_facts, "the file is not loaded");
+        problem_add(out, &refused_facts, "the file is %s",
+                    daemon->last_good.closes_mail ? "wrong" : "not loaded");
     }
 
     if (daemon->conf->clustered) {
