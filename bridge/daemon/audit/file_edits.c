@@ -17,7 +17,6 @@
 #include "bridge/daemon/audit/write_internal.h"
 #include "bridge/daemon/base/last_good.h"
 #include "bridge/daemon/base/members.h"
-#include "bridge/daemon/overrides/pause_store.h"
 #include "conf/base/array.h"
 #include "conf/base/name.h"
 #include "conf/base/parser.h"
@@ -193,7 +192,6 @@ void daemon_audit_config_file_changes(struct daemon *daemon, const struct conf_n
         audit_and_store_config_file(daemon, daemon_latest_config(daemon), fields);
     } else if (daemon_file_is_in_force(daemon) &&
                config_version_read(&file, daemon->config_path, NULL) == 0) {
-        daemon_pauses_store(daemon); /* after a boot, this file needs its renamed quotas */
         audit_and_store_config_file(daemon, &file, fields);
     }
 

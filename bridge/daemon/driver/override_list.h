@@ -8,6 +8,9 @@ void daemon_load_stored_changes(struct daemon *daemon, struct conf_changes *paus
 /** Copy the changes for sending, with the time left of each override. Free with
  * conf_changes_free(). @return 0; -1: out of memory. */
 int daemon_changes_snapshot(const struct daemon *daemon, struct conf_changes *out);
+/** The same with the renamed quotas of this file, and the overrides under their names in it. */
+int daemon_changes_for_file(const struct daemon *daemon, const struct config_version *file,
+                            struct conf_changes *out);
 /** Convert the time left of each override to its end on control_now()'s clock. */
 void daemon_set_override_end_times(const struct daemon *daemon, struct conf_changes *changes);
 /** Update the runtime changes after a commit. */
@@ -23,10 +26,6 @@ int daemon_copy_config_with_changes(const struct daemon *daemon, const struct co
 int daemon_add_changes_to_config(struct daemon *daemon, struct config_version *file);
 /** Log that an override or a throttle has ended. */
 void daemon_log_override_ended(const struct daemon *daemon, const struct conf_override *override);
-
-/** The same for one that an edit ends, as a quota_edit_visitor. */
-void daemon_log_override_ended_by_file(struct conf_override *override, const char *why,
-                                       void *daemon);
 
 /** Return whether this node may make changes. A part of the cluster without a majority may not,
  * because its changes would conflict with those of the majority. */

@@ -4,7 +4,7 @@
 
 #include <stdlib.h>
 
-#include "bridge/daemon/driver/override_list.h"
+#include "conf/base/parser.h"
 #include "conf/quota/edit.h"
 #include "conf/quota/renamed.h"
 
@@ -28,34 +28,26 @@ static bool continue_committed_quotas(const struct config_version *committed,
     return is_done;
 }
 
-int daemon_changes_for_file(const struct daemon *daemon, const struct config_version *file,
-                            struct conf_changes *out) {
+bool daemon_renames_add_for_file(const struct daemon *daemon, const struct config_version *file,
+                                 struct conf_changes *changes) {
     const struct config_version *committed = &daemon->configs.committed;
 
-    bool is_done = daemon_changes_snapshot(daemon, out) == 0;
-    if (is_done && committed->conf != NULL) {
-        is_done = continue_committed_quotas(committed, file, out);
+    if (committed->conf != NULL && !continue_committed_quotas(committed, file, changes)) {
+        return false;
     }
-    if (is_done && is_behind(daemon)) {
-        is_done = renamed_adopt_shared(out, daemon->changes.renamed_ahead);
-    }
-
-    if (!is_done) {
-        conf_changes_free(out);
-    }
-    return is_done ? 0 : -1;
+    return !is_behind(daemon) || renamed_adopt_shared(changes, daemon->changes.renamed_ahead);
 }
 
-static const char *latest_list(const struct daemon *daemon) {
+bool daemon_renames_add_latest(const struct daemon *daemon, struct conf_changes *changes) {
     const struct conf *latest = daemon_latest_config(daemon)->conf;
-    return latest != NULL ? latest->changes.renamed : NULL;
+    return renamed_set(changes, latest != NULL ? latest->changes.renamed : NULL);
 }
 
-int daemon_changes_for_members(const struct daemon *daemon, struct conf_changes *out) {
-    if (daemon_changes_snapshot(daemon, out) != 0) {
-        return -1;
-    }
-    return renamed_set(out, latest_list(daemon)) ? 0 : -1;
+void daemon_log_override_ended_by_file(struct conf_override *override, const char *why,
+                                       void *daemon) {
+    char section[CONF_SECTION_TEXT];
+    log_event(((struct daemon *)daemon)->log, LOG_LEVEL_WARNING, "override_ended", "of",
+              conf_override_format_target(override, section), "reason", why, NULL);
 }
 
 void daemon_renames_commit(struct daemon *daemon) {

@@ -9,13 +9,17 @@
  */
 #include "bridge/daemon/internal.h"
 
-/** As daemon_changes_snapshot(), but with the renamed quotas of this file, and with the overrides
- * under their names in it. */
-int daemon_changes_for_file(const struct daemon *daemon, const struct config_version *file,
-                            struct conf_changes *out);
+/** Give a copy of the changes the renamed quotas of this file, and its overrides their names in it.
+ * @return false: no memory */
+bool daemon_renames_add_for_file(const struct daemon *daemon, const struct config_version *file,
+                                 struct conf_changes *changes);
 
-/** As daemon_changes_snapshot(), with the renamed quotas of the latest configuration. */
-int daemon_changes_for_members(const struct daemon *daemon, struct conf_changes *out);
+/** Give it the renamed quotas of the latest configuration. @return false: no memory */
+bool daemon_renames_add_latest(const struct daemon *daemon, struct conf_changes *changes);
+
+/** Log an override that an edit ends, as a quota_edit_visitor. */
+void daemon_log_override_ended_by_file(struct conf_override *override, const char *why,
+                                       void *daemon);
 
 /** Move and end overrides, just before the pending configuration replaces the committed one. */
 void daemon_renames_commit(struct daemon *daemon);

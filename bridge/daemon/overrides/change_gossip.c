@@ -416,7 +416,8 @@ static void gossip_runtime_changes(struct daemon *daemon) {
     char *text = NULL;
 
     changes->send_next = daemon->now + ANNOUNCE_MS;
-    if (daemon->due.list && daemon_changes_for_members(daemon, &snapshot) == 0) {
+    if (daemon->due.list && daemon_changes_snapshot(daemon, &snapshot) == 0 &&
+        daemon_renames_add_latest(daemon, &snapshot)) {
         text = conf_changes_serialize(&snapshot, /* all = */ true);
     }
 

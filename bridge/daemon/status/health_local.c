@@ -381,8 +381,8 @@ void health_check_local(struct daemon *daemon, struct problem_list *out) {
      * edited file. */
     if (daemon->last_good.refused[0] != '\0') {
         problem_remove(out, problem_list_find(out, refused_facts.kind, NULL, PROBLEM_EDITED));
-        problem_add(out, &refused_facts, "the file is %s",
-                    daemon->last_good.closes_mail ? "wrong" : "not loaded");
+        problem_add(out, &refused_facts, "%s",
+                    daemon->last_good.closes_mail ? "the file is wrong" : "the file is not loaded");
     }
 
     if (daemon->conf->clustered) {

@@ -279,10 +279,10 @@ class Override(Case):
         self.assertIn("too many limits", errors)
         self.done("set", "--limit", "a", "0", "--for", "1h")
         self.assertEqual(self.take(), FULL)
-        # A file with more limits would leave no room for the override.
-        config = self.config(limits + '[limit "g"]\nmax_outbound_connections = 9\n')
-        self.assertEqual(self.call(SLOTSHARE, "reload", config)[0], BAD_CONFIG)
-        self.assertEqual(self.take(), FULL)
+        # A file with more limits leaves no room for the override.
+        status, said, _ = self.call(SLOTSHARE, "reload", self.config(limits + '[limit "g"]\nmax_outbound_connections = 9\n'))
+        self.assertEqual((status, self.take()), (0, 0))
+        self.assertIn('the override of [limit "a"] to 0 ends: a connection would count against too many limits', said)
 
     def test_a_rate(self):
         """Its number changes, and its time stays."""

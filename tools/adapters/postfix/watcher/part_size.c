@@ -9,31 +9,13 @@
 
 #include <slotshare/stat.h>
 
-#include "conf/conf.h"
-#include "include/private/pauses.h"
+#include "shm/monitor/recipient_limits.h"
 #include "shm/system/clock.h"
 #include "tools/adapters/postfix/watcher/base/child.h"
 #include "tools/adapters/postfix/watcher/base/segment.h"
-#include "tools/adapters/postfix/watcher/queue/table.h"
 #include "tools/adapters/postfix/watcher/watcher.h"
 
 /* ---- the watcher ---- */
-
-/* @return 0: there is no limit for recipients */
-static uint64_t hash_recipient_limits(const struct conf *conf) {
-    uint64_t hash = 0;
-
-    for (const struct conf_limit *limit = conf->limit; limit < conf->limit + conf->limits;
-         limit++) {
-        if (conf_counts_recipients(limit->option)) {
-            char facts[64];
-            (void)snprintf(facts, sizeof facts, "%d %u %d", limit->limit, (unsigned)limit->listed,
-                           limit->observed);
-            hash = table_key(hash, facts);
-        }
-    }
-    return hash;
-}
 
 bool part_size_may_be_outdated(void) {
     static uint64_t known_rules, known_hash;
@@ -43,14 +25,12 @@ bool part_size_may_be_outdated(void) {
         return false;
     }
 
-    struct conf *conf = slotshare_private_read_config(segment.handle);
-    if (conf == NULL) {
+    uint64_t hash;
+    if (!recipient_limits_hash(segment.handle, &hash)) {
         return false;
     }
 
-    const uint64_t hash = hash_recipient_limits(conf);
     const bool has_changed = hash != known_hash;
-    conf_free(conf);
     known_rules = stat.rules;
     known_hash = hash;
     return has_changed;
