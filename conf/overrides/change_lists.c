@@ -14,8 +14,8 @@
 
 #include "conf/base/array.h"
 #include "conf/base/parser.h"
+#include "conf/base/renamed.h"
 #include "conf/overrides/room.h"
-#include "conf/quota/renamed.h"
 
 /* A list of overrides stores no capacity: it is allocated up to the next multiple of this. */
 enum { CAPACITY_STEP = 32 };

@@ -15,7 +15,7 @@
 
 #include "conf/base/hash.h"
 #include "conf/base/name.h"
-#include "conf/quota/renamed.h"
+#include "conf/base/renamed.h"
 #include "conf/quota/stems.h"
 #include "conf/quota/successors.h"
 

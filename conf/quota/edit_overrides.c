@@ -10,10 +10,10 @@
 #include "base/macros.h"
 #include "conf/base/name.h"
 #include "conf/base/parser.h"
+#include "conf/base/renamed.h"
 #include "conf/overrides/effect.h"
 #include "conf/overrides/pause.h"
 #include "conf/quota/edit.h"
-#include "conf/quota/renamed.h"
 #include "conf/quota/successors.h"
 
 static bool is_live_override_of_operator(const struct conf_override *override) {

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /** Find out which quotas an edit has only renamed, or moved to another section. */
+#include "conf/base/renamed.h"
 #include "conf/conf.h"
-#include "conf/quota/renamed.h"
 
 /**
  * Pair the quotas that an edit removes with those that it adds, one to one. A *successor* has the

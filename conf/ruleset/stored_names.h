@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
-/** Translate the names of the counters of renamed quotas (conf/quota/renamed.h) in a rule set.
+/** Translate the names of the counters of renamed quotas (conf/base/renamed.h) in a rule set.
  * Like all of a lookup, this allocates nothing, and survives a rule set that is overwritten. */
 #include "conf/ruleset/format.h"
 

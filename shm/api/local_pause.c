@@ -15,7 +15,7 @@
 
 #include <time.h>
 
-#include "conf/quota/renamed.h"
+#include "conf/base/renamed.h"
 #include "shm/limits/caps.h"
 
 /* The end time that marks an override in the ceiling as the cluster's, and not as a pause. */

@@ -7,7 +7,7 @@
 #include <string.h>
 #include <time.h>
 
-#include "conf/quota/renamed.h"
+#include "conf/base/renamed.h"
 #include "conf/time/wall_clock.h"
 #include "shm/api/config_source.h"
 #include "shm/api/reload.h"

@@ -2,7 +2,7 @@
 #pragma once
 /**
  * The counters of a renamed quota keep their *stored* names in the segment and in the bridge's
- * tables (conf/quota/renamed.h). Callers of the library and operators know only the *written* ones.
+ * tables (conf/base/renamed.h). Callers of the library and operators know only the *written* ones.
  * So translate a name once, where it comes in or goes out. Any other name stays as it is.
  */
 #include "conf/ruleset/ruleset.h"

@@ -5,8 +5,8 @@
 #include <stdlib.h>
 
 #include "conf/base/parser.h"
+#include "conf/base/renamed.h"
 #include "conf/quota/edit.h"
-#include "conf/quota/renamed.h"
 
 static bool is_behind(const struct daemon *daemon) {
     return daemon->changes.epoch_ahead > daemon->configs.epoch;

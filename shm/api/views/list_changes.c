@@ -10,7 +10,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "conf/quota/renamed.h"
+#include "conf/base/renamed.h"
 #include "shm/api/handle.h"
 #include "shm/api/local_pause.h"
 #include "shm/api/reload.h"

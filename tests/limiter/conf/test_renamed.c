@@ -5,8 +5,8 @@
 
 #include "base/macros.h"
 #include "conf/base/parser.h"
+#include "conf/base/renamed.h"
 #include "conf/quota/edit.h"
-#include "conf/quota/renamed.h"
 #include "tests/limiter/conf/support.h"
 
 #define DAY "message_rate = 5/day\n"

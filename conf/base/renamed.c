@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /* Read and write the list of renamed quotas: see renamed.h. */
-#include "conf/quota/renamed.h"
+#include "conf/base/renamed.h"
 
 #include <stdio.h>
 #include <stdlib.h>
