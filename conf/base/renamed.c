@@ -31,6 +31,27 @@ void renamed_name_section(const struct conf_limit *limit, char out[SLOTSHARE_COU
     (void)name_join_counter(&parts, out);
 }
 
+/* The reverse of renamed_name_section(). @return NULL: the file has no such limit */
+static const struct conf_limit *find_section(const struct conf *conf, const char *section) {
+    struct name_parts parts;
+    if (!name_split_counter(section, &parts)) {
+        return NULL;
+    }
+
+    const struct slotshare_connection *names = &parts.connection;
+    const char *binding = parts.limit != NULL ? parts.limit : names->binding;
+    const char *receiver = names->host != NULL ? names->host : names->domain;
+    struct conf_limit wanted = {.scope = SLOTSHARE_SCOPE_LIMIT, .option = parts.option};
+
+    if (parts.limit == NULL) {
+        wanted.scope =
+            section_scope_with_names(binding != NULL, names->domain != NULL, names->host != NULL);
+    }
+    (void)snprintf(wanted.binding, sizeof wanted.binding, "%s", binding != NULL ? binding : "");
+    (void)snprintf(wanted.name, sizeof wanted.name, "%s", receiver != NULL ? receiver : "");
+    return section_find(conf, conf->limits, &wanted);
+}
+
 void renamed_name_stem(const struct conf_limit *limit, char out[SLOTSHARE_COUNTER_MAX + 1]) {
     struct name_parts parts = parts_of_header(limit);
     if (limit->each) {
@@ -73,13 +94,7 @@ bool renamed_next(const struct conf *conf, const char **cursor, struct renamed_l
     struct line line;
 
     while (next_line(cursor, &line)) {
-        struct conf_override section = {0};
-        if (!conf_override_set_counter(&section, line.section)) {
-            continue;
-        }
-
-        const struct conf_limit wanted = conf_override_to_limit(&section);
-        out->limit = section_find(conf, conf->limits, &wanted);
+        out->limit = find_section(conf, line.section);
         if (out->limit != NULL && conf_is_rate_of_file(out->limit)) {
             memcpy(out->stem, line.stem, sizeof out->stem);
             return true;

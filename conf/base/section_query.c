@@ -34,6 +34,24 @@ uint8_t section_default_count_per(enum slotshare_scope scope) {
     return parts[scope];
 }
 
+enum slotshare_scope section_scope_with_names(bool has_binding, bool has_domain, bool has_host) {
+    uint8_t parts = has_binding ? CONF_PART_BINDING : 0;
+    if (has_domain) {
+        parts |= CONF_PART_DOMAIN;
+    }
+    if (has_host) {
+        parts |= CONF_PART_HOST;
+    }
+
+    /* The scopes are numbered from SLOTSHARE_SCOPE_BINDING_HOST to SLOTSHARE_SCOPE_GLOBAL. What one
+     * counts by, by default, are the names in its header. */
+    enum slotshare_scope scope = SLOTSHARE_SCOPE_BINDING_HOST;
+    while (scope < SLOTSHARE_SCOPE_GLOBAL && section_default_count_per(scope) != parts) {
+        scope++;
+    }
+    return scope;
+}
+
 const char *conf_format_section_and_option(const struct conf_limit *limit, char *out) {
     const size_t length = strlen(section_format_header(limit, out));
     (void)snprintf(out + length, CONF_SECTION_TEXT - length, "%s", name_option[limit->option].text);

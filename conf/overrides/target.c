@@ -16,26 +16,6 @@ static bool is_valid_name_or_pattern(const char *name) {
     return name_is_valid_host(name_is_pattern(name) ? name + strlen("*.") : name);
 }
 
-/* Set the first scope whose header has just these names. Without names, that is [global]. */
-static void set_scope(struct conf_override *override, bool has_binding, bool has_domain,
-                      bool has_host) {
-    uint8_t parts = has_binding ? CONF_PART_BINDING : 0;
-    if (has_domain) {
-        parts |= CONF_PART_DOMAIN;
-    }
-    if (has_host) {
-        parts |= CONF_PART_HOST;
-    }
-
-    /* The scopes are numbered from SLOTSHARE_SCOPE_BINDING_HOST to SLOTSHARE_SCOPE_GLOBAL. What one
-     * counts by, by default, are the names in its header. */
-    override->scope = SLOTSHARE_SCOPE_BINDING_HOST;
-    while (override->scope < SLOTSHARE_SCOPE_GLOBAL &&
-           section_default_count_per(override->scope) != parts) {
-        override->scope++;
-    }
-}
-
 int conf_override_set_section(struct conf_override *override,
                               const struct slotshare_section *section, const char **problem) {
     char host[SLOTSHARE_DOMAIN_MAX + 1];
@@ -76,7 +56,8 @@ int conf_override_set_section(struct conf_override *override,
     }
 
     override->option = option;
-    set_scope(override, binding_length > 0, domain_length > 0, host_length > 0);
+    override->scope =
+        section_scope_with_names(binding_length > 0, domain_length > 0, host_length > 0);
     if (host_length > 0) {
         memcpy(override->name, host, sizeof host);
     }

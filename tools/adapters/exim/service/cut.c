@@ -7,12 +7,12 @@
 
 #include "tools/adapters/socket/base/backlog.h"
 
-bool cut_note_oversized(const struct request *request) {
-    struct cut *cut = &part_of(request)->cut;
+bool cut_note_oversized(struct part *part, const char *host) {
+    struct cut *cut = &part->cut;
     const bool is_news = !cut->is_needed;
 
     cut->is_needed = true;
-    (void)snprintf(part_of(request)->host, HOST_BYTES, "%s", empty_if_null(request->to.host));
+    (void)snprintf(part->host, HOST_BYTES, "%s", empty_if_null(host));
     return is_news;
 }
 
@@ -33,14 +33,11 @@ void cut_begin_delivery(struct part *part) {
     cut->size = 0;
 }
 
-/* @return the most recipients that the limits of the part's last host admit at once; 0: any */
-static unsigned read_size(struct service *service, struct request request,
-                          const struct part *part) {
+/* @return the most recipients that the limits of the request admit at once; 0: any */
+static unsigned read_size(struct service *service, struct request request) {
     struct slotshare_explanation why;
     struct limits_view limits;
 
-    request.to.host = part->host[0] != '\0' ? part->host : NULL;
-    drop_alias_of_other_host(&request);
     if (read_limits_of_request(service, &request, &why, &limits) != SLOTSHARE_OK) {
         return 0;
     }
@@ -57,7 +54,7 @@ bool cut_holds_address(struct service *service, const struct request *request, s
 
     const unsigned index = cut->addresses++;
     if (index == 0) {
-        cut->size = read_size(service, *request, part);
+        cut->size = read_size(service, *request);
         backlog_end_oversized(request);
     }
     return cut->size != 0 && (index < cut->first || index >= cut->first + cut->size);

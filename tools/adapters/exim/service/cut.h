@@ -16,12 +16,14 @@
  */
 #include "tools/adapters/exim/service/delivery.h"
 
-/** Note that a limit never admits the batch of this request.
+/** Note that a limit never admits the batch of this part to this host, which can be NULL.
  * @return whether that is news, so that the next delivery will be the first to be cut */
-bool cut_note_oversized(const struct request *request);
+bool cut_note_oversized(struct part *part, const char *host);
 
 /** Note that a new delivery begins, before the part forgets the last one. */
 void cut_begin_delivery(struct part *part);
 
-/** Count one more address of the delivery. @return whether it is outside of the window */
+/** Count one more address of the delivery.
+ * @param request  for the part's last host
+ * @return whether it is outside of the window */
 bool cut_holds_address(struct service *service, const struct request *request, struct part *part);

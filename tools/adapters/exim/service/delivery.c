@@ -239,7 +239,7 @@ static void answer_with_blocking_limit(struct service *service, struct client *c
 /* The next delivery is cut. That fails if it is forced, or if Exim lacks our hold_domains. */
 static void answer_oversized(struct service *service, struct client *client) {
     struct slotshare_explanation why;
-    if (cut_note_oversized(&client->request) &&
+    if (cut_note_oversized(part_of(&client->request), client->request.to.host) &&
         slotshare_refused(service->segment.handle, &why) == SLOTSHARE_OK) {
         client_append(client,
                       "no mail leaves in parts with the next queue runs, because %s allows only %d "

@@ -25,10 +25,14 @@
 #include "tools/adapters/socket/base/backlog.h"
 
 /* Make the request one for the host at which the part has last had no slot. */
-static void direct_to_last_host(struct service *service, struct request *request,
-                                struct part *part) {
+static void name_last_host(struct request *request, const struct part *part) {
     request->to.host = part->host[0] != '\0' ? part->host : NULL;
     drop_alias_of_other_host(request);
+}
+
+static void direct_to_last_host(struct service *service, struct request *request,
+                                struct part *part) {
+    name_last_host(request, part);
     allow_for_pace(service, request);
 }
 
@@ -132,8 +136,10 @@ void exim_answer_before_routing(struct service *service, struct client *client,
                                 const struct facts *facts) {
     struct request *request = &client->request;
     struct part *part = part_in_delivery(request, client->pid);
+    struct request at_last_host = *request;
 
-    if (!is_sender_paused(service, request) && cut_holds_address(service, request, part)) {
+    name_last_host(&at_last_host, part);
+    if (!is_sender_paused(service, request) && cut_holds_address(service, &at_last_host, part)) {
         queue_runs_note_deferral();
         client_append(client, "no mail waits: it leaves in parts\n");
         return;
