@@ -259,7 +259,7 @@ class Limits(Case):
             self.reach(cluster.nodes, 3)
             self.load(cluster.nodes, limit(7))
             self.reach(cluster.nodes, 4)
-            self.write([a], limit(5) + "; a long comment\n" * 70000)
+            self.write([a], limit(5) + "; a long comment\n" * 190000)
             self.assertIn("cannot be sent", a.ask("reload", "--all")[2])
             self.assertNotIn("pending", a.status())
             obstacle = os.path.join(cluster.nodes[1].state, "mta2.adopted.new")
