@@ -8,8 +8,26 @@
 #include "conf/base/renamed.h"
 #include "conf/quota/edit.h"
 
+static uint64_t epoch_of_member(const struct daemon *daemon, const struct member *member) {
+    struct core_member_state state = {0};
+    (void)core_member_state(daemon->core, member->hash, &state);
+    return state.epoch;
+}
+
+/* A list counts only while a member has its commit. It may have come from the last bridge of a
+ * former cluster at the same address. */
 static bool is_behind(const struct daemon *daemon) {
-    return daemon->changes.epoch_ahead > daemon->configs.epoch;
+    if (daemon->changes.epoch_ahead <= daemon->configs.epoch) {
+        return false;
+    }
+
+    for (size_t i = 0; i < CORE_MEMBERS_MAX; i++) {
+        const struct member *member = &daemon->member[i];
+        if (member->hash != 0 && epoch_of_member(daemon, member) >= daemon->changes.epoch_ahead) {
+            return true;
+        }
+    }
+    return false;
 }
 
 static bool continue_committed_quotas(const struct config_version *committed,
@@ -73,12 +91,6 @@ void daemon_renames_commit(struct daemon *daemon) {
     }
 }
 
-static uint64_t epoch_of_member(const struct daemon *daemon, const struct member *member) {
-    struct core_member_state state = {0};
-    (void)core_member_state(daemon->core, member->hash, &state);
-    return state.epoch;
-}
-
 /* An empty list counts, too: the member may see a rename in two edits that it has missed. */
 bool daemon_renames_are_due_for(struct daemon *daemon, const struct member *member) {
     enum { REPEAT_MS = 10000 }; /* a member with an old file can stay behind for days */
@@ -96,7 +108,7 @@ bool daemon_renames_learn(struct daemon *daemon, const struct member *member, co
     const uint64_t epoch = epoch_of_member(daemon, member);
     const char *text = list != NULL ? list : "";
 
-    if (epoch <= daemon->configs.epoch || epoch < changes->epoch_ahead) {
+    if (epoch <= daemon->configs.epoch || (is_behind(daemon) && epoch < changes->epoch_ahead)) {
         return false;
     }
     if (is_behind(daemon) && strcmp(changes->renamed_ahead, text) == 0) {

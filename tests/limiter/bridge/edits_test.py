@@ -162,7 +162,9 @@ class SingleHost(Site):
         self.begin(plans("a", "b"))
         self.send(3)
         self.override("set", "50", "--sender", "bob", "--limit", "b", "--rate", "messages", "--for", "1h")
-        self.assertIn('[limit "a"] for messages keeps the usage of [limit "b"]', self.reload(plans("b", "a")))
+        answer = self.reload(plans("b", "a"))
+        self.assertIn('[limit "a"] for messages keeps the usage of [limit "b"]', answer)
+        self.assertNotIn("no longer raised", answer)
         self.assert_rest(1)
 
     def test_a_quota_with_another_window_is_not_taken_for_renamed(self):
