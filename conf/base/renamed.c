@@ -10,10 +10,6 @@
 
 /* ---- the names of a limit ---- */
 
-static const char *null_if_empty(const char *name) {
-    return *name != '\0' ? name : NULL;
-}
-
 static struct name_parts parts_of_header(const struct conf_limit *limit) {
     if (limit->scope == SLOTSHARE_SCOPE_LIMIT) {
         return (struct name_parts){.limit = limit->binding, .option = limit->option};

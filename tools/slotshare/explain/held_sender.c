@@ -14,17 +14,12 @@
 #include <inttypes.h>
 #include <string.h>
 
+#include "conf/base/name.h"
 #include "conf/base/parser.h"
 #include "conf/base/sender.h"
 #include "shm/monitor/mail/table.h"
 #include "tools/slotshare/explain/advice.h"
 #include "tools/slotshare/explain/explain.h"
-
-/* section_matches_name() takes NULL for a name that is not known. That matches only a section
- * which needs no such name. */
-static const char *null_if_empty(const char *name) {
-    return *name != '\0' ? name : NULL;
-}
 
 /* Return whether a row of the table of mail is that of a limit for senders which covers the
  * receiver, and is full. */
@@ -39,6 +34,8 @@ static bool row_shows_full_limit(const struct findings *facts, const json_t *row
         strcmp(name.limit, limit->binding) != 0) {
         return false;
     }
+    /* section_matches_name() takes NULL for a name that is not known. That matches only a section
+     * which needs no such name. */
     if (!section_matches_name(facts->conf, limit, PART_DOMAIN, null_if_empty(to->domain)) ||
         !section_matches_name(facts->conf, limit, PART_HOST, null_if_empty(to->host))) {
         return false;
