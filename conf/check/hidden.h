@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
-/** Warn of rate limits that another one defeats. Each warning has the line that mends the file. */
+/** Warn of rate limits that another one defeats. Each warning has the line that fixes the file. */
 #include "conf/base/parser.h"
 #include "conf/ruleset/ruleset.h"
 

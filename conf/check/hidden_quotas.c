@@ -91,7 +91,7 @@ static const struct conf_limit *find_lifted_quota(const struct conf *conf,
     return NULL;
 }
 
-/* ---- the [limit] that mends it ---- */
+/* ---- the [limit] that fixes it ---- */
 
 /* Name it after the section and the unit. If that is too long or taken, end it with a hash. */
 static void name_new_limit(const struct parse *parse, const struct conf_limit *rate,
