@@ -112,8 +112,10 @@ class BounceTest(WatcherCase):
         for sender, addresses in ("ann", "aaaaa"), ("bob", "bbbbb"), ("cid", "cdefg"):
             for n, address in enumerate(addresses):
                 self.tell(self.job(sender=f"{sender} address=from:{address}@b"), f"bounced {n} sender no-domain", "done served")
+        for n, address in enumerate(("w@far", "x@far", "y@far", "z@far", "a@b")):
+            self.tell(self.job(sender=f"eve address=from:{address}"), f"bounced {n} sender no-domain", "done served")
         self.tell(self.job(sender="from:a@b"), "bounced 9 sender no-domain", "done served")
-        eventually("a listing has counted them", lambda: waiting() == {"ann": 3, "bob": 0, "cid": 4, "from:a@b": 3})
+        eventually("a listing has counted them", lambda: waiting() == {"ann": 3, "bob": 0, "cid": 4, "eve": 0, "from:a@b": 3})
 
     def test_only_the_pause_of_its_sender_keeps_mail_young_and_holds_notices(self):
         self.begin()

@@ -251,7 +251,9 @@ class Backlog(Paused):
         bounced = [copy for copy in scene.send_as(news, [(NEWS, readers[n::4]) for n in range(4)]) if copy[1] in dead]
         for hacked in self.hacked:
             waits = f"{hacked.name}@victim.example", [hacked.address("live", "busy.example") for _ in range(5)]
-            scene.send_as(hacked, [*spam(hacked, self.FIRST_WAVE, only_dead_domains=True), waits])
+            mail = spam(hacked, self.FIRST_WAVE, only_dead_domains=True)
+            mail.sort(key=lambda message: message[0] == NEWS)  # the worst order: it ends with the newsletter's address
+            scene.send_as(hacked, [*mail, waits])
         scene.until("both hacked senders are paused", lambda: {one.name for one in self.hacked} <= set.intersection(*scene.paused()),
                     progress=lambda: 0)
         self.watch()

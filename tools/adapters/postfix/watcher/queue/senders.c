@@ -24,7 +24,8 @@ struct origin {
 struct suspect {
     struct keyed keyed;
     char sender[SENDER_BYTES];
-    struct origin origin; /* of its last unknown recipient */
+    struct origin origin; /* with the domain of most of its unknown recipients */
+    int64_t lead;         /* of that domain in the vote */
     bool has_many_addresses;
     int64_t listed;   /* its recipients in the last listing */
     int64_t fresh;    /* its unknown recipients since then */
@@ -62,6 +63,19 @@ static void tell_tally(const struct suspect *suspect) {
     sender_tally_set_waiting(suspect->sender, suspect->listed + suspect->fresh, now / MS_PER_S);
 }
 
+/* The majority vote of Boyer and Moore. A spammer also forges the addresses of other customers, and
+ * would hide behind their queued mail if only the last address counted. */
+static void vote_for_origin(struct suspect *suspect, struct origin origin, int64_t recipients) {
+    suspect->has_many_addresses |=
+        suspect->origin.address != 0 && suspect->origin.address != origin.address;
+
+    suspect->lead += origin.domain == suspect->origin.domain ? recipients : -recipients;
+    if (suspect->lead < 0) {
+        suspect->origin = origin;
+        suspect->lead = -suspect->lead;
+    }
+}
+
 void senders_note_unknown(const char *sender, const char *envelope, unsigned recipients) {
     struct suspect *suspect = find_or_add_if_room(&suspects, table_key(0, sender), sizeof *suspect);
     if (suspect == NULL) {
@@ -73,10 +87,7 @@ void senders_note_unknown(const char *sender, const char *envelope, unsigned rec
         suspect->fresh_at = now;
     }
 
-    const struct origin origin = origin_of(envelope[0] != '\0' ? envelope : sender);
-    suspect->has_many_addresses |=
-        suspect->origin.address != 0 && suspect->origin.address != origin.address;
-    suspect->origin = origin;
+    vote_for_origin(suspect, origin_of(envelope[0] != '\0' ? envelope : sender), recipients);
     suspect->fresh += recipients;
     needs_listing |= awaits_listing(suspect);
     tell_tally(suspect);

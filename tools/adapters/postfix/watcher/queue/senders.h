@@ -6,7 +6,7 @@
  *
  * A listing names the sender of mail that a limit has deferred. Of other mail it has only the
  * envelope. That is taken for a sender's if it has the address that its unknown recipients had
- * there, or their last domain if the address varies. A wrong guess can delay or hasten an alarm.
+ * there, or their usual domain if the address varies. A wrong guess can delay or hasten an alarm.
  */
 #include "tools/adapters/postfix/watcher/queue/queue.h"
 
