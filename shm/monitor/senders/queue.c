@@ -62,7 +62,11 @@ static struct held_mail add_up_rows(const json_t *table, const char *sender, con
     return held;
 }
 
-static void write_held_mail(FILE *out, const struct held_mail *held) {
+static void write_held_mail(FILE *out, const struct held_mail *held, bool has_warning) {
+    if (held->messages == 0 && has_warning) {
+        fputs("only the mail in the warning is reported to wait for this sender's limits", out);
+        return;
+    }
     if (held->messages == 0) {
         fputs(
             "no mail is reported to wait for a limit or pause of this sender; mail that waits for "
@@ -136,7 +140,7 @@ json_t *sender_queue_json(const struct snapshot *snapshot, const char *sender, c
 
     struct sentence text;
     if (sentence_begin(&text)) {
-        write_held_mail(text.out, &held);
+        write_held_mail(text.out, &held, warning != NULL);
         write_caveats(text.out, snapshot->mail, &held);
     }
     return json_pack("{s:I, s:b, s:o, s:o*}", "held", (json_int_t)held.messages, "shared",

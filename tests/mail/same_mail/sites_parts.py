@@ -130,17 +130,21 @@ def remedy_for_one_sender(t: Trial) -> None:
     t.limit(scope=False, senders=f"from:{SENDER}", recipients=(8, 3600))
     t.limit(scope=False, senders=f"from:{OTHER}", recipients=(6, 1))
     t.start(bridge=True, **NO_RETRIES)
-    raised, split = t.send([(SENDER, people(12)), (OTHER, people(12))])
+    *raised, split = t.send([(SENDER, people(12)), (SENDER, people(10)), (OTHER, people(12))])
     require_parts(t, "third@sender.example", 20, [20])
+    require_parts(t, SENDER, 3, [3])  # the advised raise must leave room for this
 
-    for sent, sender, remedy in (raised, SENDER, r"slotshare override set .*"), (split, OTHER, r"postconf [^']*"):
+    for stuck, sender, remedy in (raised, SENDER, r"slotshare override set .*"), ([split], OTHER, r"postconf [^']*"):
         for question in f"sender {sender}", "status", f"explain --sender {sender} --domain one.example":
-            await_output(t, f"slotshare {question}", sent.queue_id)
-        command(t, "".join(re.findall(remedy, command(t, f"slotshare sender {sender}"))[:1]))
-        t.until_arrived([sent], "the remedy has let it leave")
+            for sent in stuck:
+                await_output(t, f"slotshare {question}", sent.queue_id)
+        answer = command(t, f"slotshare sender {sender}")
+        t.require("no mail is reported to wait" not in answer, answer)
+        command(t, "".join(re.findall(remedy, answer)[:1]))
+        t.until_arrived(stuck, "the remedy has let it leave")
     t.finish()
     t.until("the warnings end", lambda: "cannot leave" not in command(t, "slotshare status"))
-    t.limits[0].recipients = 12, 3600  # as raised
+    t.limits[0].recipients = 8 + 12 + 10, 3600  # as raised
 
 
 @site(*POSTFIX)

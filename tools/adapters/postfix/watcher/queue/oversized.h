@@ -15,5 +15,5 @@ void oversized_retry_what_fits(void);
 
 struct mail_report;
 
-/** Add a warning with its remedy for one message of each sender, as far as there is room. */
+/** Add a warning with its remedy for each sender and limit, as far as there is room. */
 void oversized_add_to_report(struct mail_report *report);
