@@ -5,7 +5,7 @@
  * The bridge sends what a change does as one text from conf_describe_differences(), such as
  *   limit of [host "a"] 5 -> -1, member mta4 added
  * For a terminal, the functions below lay that text out, and depend on its wording in
- * conf/cluster/differences.c in two ways:
+ * conf/compare/differences.c in two ways:
  *   - ", " separates two differences, unless "or " or "so " follows;
  *   - "-1" as a word of its own is a limit, and means unlimited.
  * Only the layout depends on this. A pipe gets the text as it is.
