@@ -57,6 +57,16 @@ void renamed_name_stem(const struct conf_limit *limit, char out[SLOTSHARE_COUNTE
     (void)name_join_counter(&parts, out);
 }
 
+bool renamed_move_counter(const char *counter, const struct conf_limit *from,
+                          const struct conf_limit *to, char out[SLOTSHARE_COUNTER_MAX + 1]) {
+    char stem_from[SLOTSHARE_COUNTER_MAX + 1];
+    char stem_to[SLOTSHARE_COUNTER_MAX + 1];
+
+    renamed_name_stem(from, stem_from);
+    renamed_name_stem(to, stem_to);
+    return name_replace_stem(counter, stem_from, stem_to, out);
+}
+
 unsigned renamed_dividing_parts(const struct conf_limit *limit) {
     unsigned in_header = section_default_count_per(limit->scope);
     if (limit->scope == SLOTSHARE_SCOPE_GLOBAL || limit->each) {

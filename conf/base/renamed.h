@@ -52,6 +52,10 @@ void renamed_name_section(const struct conf_limit *limit, char out[SLOTSHARE_COU
 /** Write the stem of a limit as it is written. */
 void renamed_name_stem(const struct conf_limit *limit, char out[SLOTSHARE_COUNTER_MAX + 1]);
 
+/** Write the name that a counter of one limit has under another. @return false: it can have none */
+bool renamed_move_counter(const char *counter, const struct conf_limit *from,
+                          const struct conf_limit *to, char out[SLOTSHARE_COUNTER_MAX + 1]);
+
 /** Return the parts for which a limit has separate counters. A name in its header is none. */
 unsigned renamed_dividing_parts(const struct conf_limit *limit);
 

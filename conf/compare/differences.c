@@ -16,6 +16,7 @@
 #include "conf/base/parser.h"
 #include "conf/base/value.h"
 #include "conf/cluster/digest.h"
+#include "conf/quota/successors.h"
 #include "conf/time/hours.h"
 
 enum { SHOWN_MAX = 5 }; /* differences that are described; further ones are only counted */
@@ -146,11 +147,15 @@ static void compare_limit(struct differences *list, const struct conf *old,
                           const struct conf_limit *before, const struct conf *now,
                           const struct conf_limit *after) {
     char section[CONF_SECTION_TEXT];
-    const struct limit_differences differs = find_differences(old, before, now, after);
+    struct limit_differences differs = find_differences(old, before, now, after);
+    if (before->scope != after->scope) { /* these two are written in another way there */
+        differs.count_per = false;
+        differs.names = false;
+    }
     if (memcmp(&differs, &(struct limit_differences){0}, sizeof differs) == 0) {
         return;
     }
-    (void)conf_format_section_and_option(before, section);
+    (void)conf_format_section_and_option(after, section);
 
     if (differs.number) {
         add_difference(list, "limit of %s %s -> %s", section, format_limit_value(before).text,
@@ -195,69 +200,95 @@ static void describe_added_limit(struct differences *list, const struct conf_lim
                    conf_is_per_node(limit->option) ? " on each host" : "");
 }
 
-static void compare_limits(struct differences *list, const struct conf *old,
-                           const struct conf *now) {
+static void describe_removed_limit(struct differences *list, const struct conf_limit *limit) {
     char section[CONF_SECTION_TEXT];
-    for (size_t i = 0; i < old->limits; i++) {
-        const struct conf_limit *before = &old->limit[i];
-        const struct conf_limit *after = section_find(now, now->limits, before);
-        if (after != NULL) {
-            compare_limit(list, old, before, now, after);
+
+    list->removed++;
+    if (!count_if_hidden(list)) {
+        add_difference(list, "limit of %s for %s removed", format_limit_value(limit).text,
+                       conf_format_section_and_option(limit, section));
+    }
+}
+
+static void describe_renamed_quota(struct differences *list, const struct conf_limit *before,
+                                   const struct conf_limit *after) {
+    char section[CONF_SECTION_TEXT];
+    char header[CONF_SECTION_TEXT];
+
+    if (!count_if_hidden(list)) {
+        add_difference(list, "%s becomes %s", conf_format_section_and_option(before, section),
+                       section_format_header(after, header));
+    }
+}
+
+static void compare_limits(struct differences *list, const struct quota_pairs *pairs) {
+    const struct conf *old = pairs->current;
+    const struct conf *now = pairs->next;
+
+    for (const struct conf_limit *before = old->limit; before < old->limit + old->limits;
+         before++) {
+        const struct conf_limit *after = quota_pairs_after(pairs, before);
+        if (after == NULL) {
+            describe_removed_limit(list, before);
             continue;
         }
-
-        list->removed++;
-        if (!count_if_hidden(list)) {
-            add_difference(list, "limit of %s for %s removed", format_limit_value(before).text,
-                           conf_format_section_and_option(before, section));
+        if (section_compare(before, after) != 0) {
+            describe_renamed_quota(list, before, after);
         }
+        compare_limit(list, old, before, now, after);
     }
 
-    for (size_t i = 0; i < now->limits; i++) {
-        const struct conf_limit *after = &now->limit[i];
-        if (section_find(old, old->limits, after) == NULL && !count_if_hidden(list)) {
+    for (const struct conf_limit *after = now->limit; after < now->limit + now->limits; after++) {
+        if (quota_pairs_before(pairs, after) == NULL && !count_if_hidden(list)) {
             describe_added_limit(list, after);
         }
     }
 }
 
-static const struct conf_raise *find_raise(const struct conf *conf, const char *counter) {
-    for (size_t i = 0; i < conf->raises; i++) {
-        if (strcmp(conf->raise[i].counter, counter) == 0) {
-            return &conf->raise[i];
+/* Return the raise that the same sender has on the other side of the edit; NULL: it has none.
+ * @param conf  the side that has `raise` */
+static const struct conf_raise *find_same_raise(const struct quota_pairs *pairs,
+                                                const struct conf *conf,
+                                                const struct conf_raise *raise) {
+    const bool is_old = conf == pairs->current;
+    const struct conf *other = is_old ? pairs->next : pairs->current;
+    struct conf_override override = {0};
+    char counter[SLOTSHARE_COUNTER_MAX + 1];
+
+    (void)conf_override_set_counter(&override, raise->counter);
+    const struct conf_limit section = conf_override_to_limit(&override);
+    const struct conf_limit *limit = section_find(conf, conf->limits, &section);
+    if (limit == NULL) {
+        return NULL;
+    }
+
+    const struct conf_limit *there =
+        is_old ? quota_pairs_after(pairs, limit) : quota_pairs_before(pairs, limit);
+    if (there == NULL || !renamed_move_counter(raise->counter, limit, there, counter)) {
+        return NULL;
+    }
+
+    for (size_t i = 0; i < other->raises; i++) {
+        if (strcmp(other->raise[i].counter, counter) == 0) {
+            return &other->raise[i];
         }
     }
     return NULL;
 }
 
-/* Has the same sender got the same raise under another limit, as when that is renamed? */
-static bool has_moved(const struct conf *old, const struct conf_raise *raise,
-                      const struct conf *now) {
-    const char *of_sender = raise->counter + strcspn(raise->counter, ",");
+static void compare_raises(struct differences *list, const struct quota_pairs *pairs) {
+    const struct conf *old = pairs->current;
+    const struct conf *now = pairs->next;
 
-    for (size_t i = 0; i < now->raises; i++) {
-        const struct conf_raise *after = &now->raise[i];
-        if (after->limit == raise->limit &&
-            strcmp(after->counter + strcspn(after->counter, ","), of_sender) == 0 &&
-            find_raise(old, after->counter) == NULL) {
-            return true;
-        }
-    }
-    return false;
-}
-
-static void compare_raises(struct differences *list, const struct conf *old,
-                           const struct conf *now) {
     for (size_t i = 0; i < old->raises; i++) {
-        if (find_raise(now, old->raise[i].counter) == NULL &&
-            !has_moved(old, &old->raise[i], now)) {
+        if (find_same_raise(pairs, old, &old->raise[i]) == NULL) {
             add_difference(list, "%s no longer raised", old->raise[i].counter);
         }
     }
 
     for (size_t i = 0; i < now->raises; i++) {
         const struct conf_raise *after = &now->raise[i];
-        const struct conf_raise *before = find_raise(old, after->counter);
+        const struct conf_raise *before = find_same_raise(pairs, now, after);
         if (before == NULL || before->limit != after->limit) {
             add_difference(list, "%s raised to %d", after->counter, (int)after->limit);
         }
@@ -305,17 +336,20 @@ static void summarize_the_rest(struct differences *list) {
 
 unsigned conf_describe_differences(const struct conf *old, const struct conf *now, char *out,
                                    size_t size) {
-    const bool can_compare = size > 0 && old != NULL;
+    struct quota_pairs pairs = {0};
+    const bool can_compare = size > 0 && old != NULL && quota_pairs_find(old, now, &pairs);
     struct differences list = {.out = can_compare ? fmemopen(out, size, "w") : NULL};
     if (list.out == NULL) {
         (void)snprintf(out, size, "%s", old != NULL ? "out of memory" : "");
+        quota_pairs_free(&pairs);
         return 1;
     }
 
     compare_cluster_settings(&list, old, now);
     compare_members(&list, old, now);
-    compare_limits(&list, old, now);
-    compare_raises(&list, old, now);
+    compare_limits(&list, &pairs);
+    compare_raises(&list, &pairs);
+    quota_pairs_free(&pairs);
     if (!same_priority_list(old, old->first_all, now, now->first_all)) {
         add_difference(&list, "the list 'first' in [defaults] changed");
     }

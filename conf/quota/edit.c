@@ -24,7 +24,6 @@ struct plan {
     char **stored;        /* for each of current->limit, its stem in the list; NULL: it has none */
     char **next_stored;   /* the same for next->limit */
     size_t list_length;   /* of the new list */
-    bool *is_successor;   /* for each of next->limit */
     struct stems chosen;  /* of steps 1 and 2 */
     struct stems renamed; /* in either list. While both files are in force, so are both lists */
 };
@@ -81,18 +80,6 @@ static bool continue_limit(struct plan *plan, const struct conf_limit *old,
     return choose_stem(plan, limit, stored_stem(plan, old, buffer));
 }
 
-static bool mark_successors(struct plan *plan) {
-    const struct quota_edit *edit = plan->edit;
-
-    plan->is_successor = calloc(edit->next->limits + 1, sizeof *plan->is_successor);
-    for (size_t i = 0; plan->is_successor != NULL && i < edit->current->limits; i++) {
-        if (edit->successor[i] != NULL) {
-            plan->is_successor[edit->successor[i] - edit->next->limit] = true;
-        }
-    }
-    return plan->is_successor != NULL;
-}
-
 static bool keep_stems(struct plan *plan) {
     const struct quota_edit *edit = plan->edit;
     const struct conf *next = edit->next;
@@ -104,8 +91,7 @@ static bool keep_stems(struct plan *plan) {
             continue;
         }
 
-        const bool stays = edit->successor[old - edit->current->limit] == NULL &&
-                           !plan->is_successor[limit - next->limit] &&
+        const bool stays = quota_pairs_after(&edit->pairs, old) == limit &&
                            renamed_dividing_parts(old) == renamed_dividing_parts(limit);
         if (stays && !continue_limit(plan, old, limit)) {
             return false;
@@ -121,14 +107,15 @@ static bool pass_stems_to_successors(struct plan *plan) {
 
     for (size_t i = 0; i < edit->current->limits; i++) {
         const struct conf_limit *old = &edit->current->limit[i];
-        if (edit->successor[i] == NULL || plan->list_length > (size_t)RENAMED_TEXT_MAX / 4 * 3) {
+        const struct conf_limit *successor = edit->pairs.successor[i];
+        if (successor == NULL || plan->list_length > (size_t)RENAMED_TEXT_MAX / 4 * 3) {
             continue;
         }
         if (stems_overlap(&plan->chosen, stored_stem(plan, old, buffer),
                           renamed_dividing_parts(old))) {
             continue;
         }
-        if (!continue_limit(plan, old, edit->successor[i])) {
+        if (!continue_limit(plan, old, successor)) {
             return false;
         }
     }
@@ -194,30 +181,28 @@ static void free_stems(char **stem, size_t count) {
 
 bool quota_edit_plan(const struct conf *current, const char *renamed, const struct conf *next,
                      struct quota_edit *out) {
-    *out = (struct quota_edit){.current = current,
-                               .next = next,
-                               .successor = quota_find_successors(current, next),
-                               .continues = calloc(next->limits + 1, sizeof(void *))};
+    *out = (struct quota_edit){
+        .current = current, .next = next, .continues = calloc(next->limits + 1, sizeof(void *))};
     struct plan plan = {.edit = out,
                         .stored = calloc(current->limits + 1, sizeof(char *)),
                         .next_stored = calloc(next->limits + 1, sizeof(char *))};
 
-    const bool has_memory = out->successor != NULL && out->continues != NULL &&
-                            plan.stored != NULL && plan.next_stored != NULL;
-    const bool is_done = has_memory && read_former_list(&plan, renamed) && mark_successors(&plan) &&
-                         keep_stems(&plan) && pass_stems_to_successors(&plan) &&
-                         give_stems_to_new_limits(&plan) && write_list(&plan);
+    const bool has_memory = quota_pairs_find(current, next, &out->pairs) &&
+                            out->continues != NULL && plan.stored != NULL &&
+                            plan.next_stored != NULL;
+    const bool is_done = has_memory && read_former_list(&plan, renamed) && keep_stems(&plan) &&
+                         pass_stems_to_successors(&plan) && give_stems_to_new_limits(&plan) &&
+                         write_list(&plan);
 
     free_stems(plan.stored, current->limits);
     free_stems(plan.next_stored, next->limits);
-    free(plan.is_successor);
     stems_free(&plan.chosen);
     stems_free(&plan.renamed);
     return is_done;
 }
 
 void quota_edit_free(struct quota_edit *edit) {
-    free(edit->successor);
+    quota_pairs_free(&edit->pairs);
     free(edit->continues);
     conf_changes_free(&edit->list);
 }

@@ -8,10 +8,11 @@
  * works it out by itself.
  */
 #include "conf/conf.h"
+#include "conf/quota/successors.h"
 
 struct quota_edit {
     const struct conf *current, *next;
-    const struct conf_limit **successor; /**< for each of current->limit: see successors.h */
+    struct quota_pairs pairs;
     /** For each of next->limit, the limit of `current` whose usage it has; NULL: none. */
     const struct conf_limit **continues;
     struct conf_changes list; /**< has only the list of renamed quotas of `next` */

@@ -24,7 +24,7 @@ static bool is_live_override_of_operator(const struct conf_override *override) {
 static const struct conf_limit *successor_of(const struct quota_edit *edit,
                                              const struct conf_limit *like) {
     const struct conf_limit *old = section_find(edit->current, edit->current->limits, like);
-    return old != NULL ? edit->successor[old - edit->current->limit] : NULL;
+    return old != NULL ? edit->pairs.successor[old - edit->current->limit] : NULL;
 }
 
 /* Return the quota that replaces a [limit] of which nothing is left; NULL: there is none. */
@@ -76,12 +76,8 @@ static bool follow_quota(const struct quota_edit *edit, struct conf_override *ov
         return true;
     }
 
-    char from[SLOTSHARE_COUNTER_MAX + 1];
-    char to[SLOTSHARE_COUNTER_MAX + 1];
     char counter[SLOTSHARE_COUNTER_MAX + 1];
-    renamed_name_stem(&section, from);
-    renamed_name_stem(successor, to);
-    return name_replace_stem(override->counter, from, to, counter) &&
+    return renamed_move_counter(override->counter, &section, successor, counter) &&
            conf_override_set_counter(override, counter);
 }
 

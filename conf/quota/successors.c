@@ -295,42 +295,73 @@ static void rank_pairs(const struct conf *current, const struct conf *next, stru
     array_sort(pairs->each, pairs->count, sizeof *pairs->each, compare_best_first);
 }
 
-const struct conf_limit **quota_find_successors(const struct conf *current,
-                                                const struct conf *next) {
-    const struct conf_limit **successor = calloc(current->limits + 1, sizeof(void *));
-    bool *is_taken = calloc(next->limits + 1, sizeof *is_taken);
-    struct keys removed = {0};
-    struct keys added = {0};
-    struct pairs pairs = {0};
+static void take_best_pairs(const struct pairs *ranked, struct quota_pairs *out) {
+    const struct conf *current = out->current;
 
-    if (successor != NULL && is_taken != NULL && list_keys(current, next, &removed) &&
-        list_keys(next, current, &added) && list_pairs(&removed, &added, &pairs)) {
-        rank_pairs(current, next, &pairs);
-    } else {
-        free(successor);
-        successor = NULL;
-    }
-
-    for (size_t i = 0; successor != NULL && i < pairs.count; i++) {
-        const struct pair *pair = &pairs.each[i];
-        const ptrdiff_t from = pair->removed - current->limit;
-        const ptrdiff_t to = pair->added - next->limit;
-        if (pair->rank != RANK_NONE && successor[from] == NULL && !is_taken[to]) {
-            successor[from] = pair->added;
-            is_taken[to] = true;
+    for (const struct pair *pair = ranked->each; pair < ranked->each + ranked->count; pair++) {
+        const struct conf_limit **successor = &out->successor[pair->removed - current->limit];
+        const struct conf_limit **predecessor = &out->predecessor[pair->added - out->next->limit];
+        if (pair->rank != RANK_NONE && *successor == NULL && *predecessor == NULL) {
+            *successor = pair->added;
+            *predecessor = pair->removed;
         }
     }
 
     /* A quota that stays in its section needs no successor. */
-    for (size_t i = 0; successor != NULL && i < current->limits; i++) {
-        if (successor[i] != NULL && section_compare(&current->limit[i], successor[i]) == 0) {
-            successor[i] = NULL;
+    for (size_t i = 0; i < current->limits; i++) {
+        const struct conf_limit *successor = out->successor[i];
+        if (successor != NULL && section_compare(&current->limit[i], successor) == 0) {
+            out->predecessor[successor - out->next->limit] = NULL;
+            out->successor[i] = NULL;
         }
+    }
+}
+
+bool quota_pairs_find(const struct conf *current, const struct conf *next,
+                      struct quota_pairs *out) {
+    struct keys removed = {0};
+    struct keys added = {0};
+    struct pairs pairs = {0};
+
+    *out = (struct quota_pairs){.current = current,
+                                .next = next,
+                                .successor = calloc(current->limits + 1, sizeof(void *)),
+                                .predecessor = calloc(next->limits + 1, sizeof(void *))};
+    const bool is_listed = out->successor != NULL && out->predecessor != NULL &&
+                           list_keys(current, next, &removed) && list_keys(next, current, &added) &&
+                           list_pairs(&removed, &added, &pairs);
+    if (is_listed && pairs.count > 0) {
+        rank_pairs(current, next, &pairs);
+        take_best_pairs(&pairs, out);
     }
 
     free(pairs.each);
     free(added.each);
     free(removed.each);
-    free(is_taken);
-    return successor;
+    return is_listed;
+}
+
+void quota_pairs_free(struct quota_pairs *pairs) {
+    free(pairs->successor);
+    free(pairs->predecessor);
+}
+
+const struct conf_limit *quota_pairs_after(const struct quota_pairs *pairs,
+                                           const struct conf_limit *before) {
+    const struct conf_limit *successor = pairs->successor[before - pairs->current->limit];
+    if (successor != NULL) {
+        return successor;
+    }
+
+    const struct conf_limit *same = section_find(pairs->next, pairs->next->limits, before);
+    return same != NULL && pairs->predecessor[same - pairs->next->limit] == NULL ? same : NULL;
+}
+
+const struct conf_limit *quota_pairs_before(const struct quota_pairs *pairs,
+                                            const struct conf_limit *after) {
+    const struct quota_pairs reverse = {.current = pairs->next,
+                                        .next = pairs->current,
+                                        .successor = pairs->predecessor,
+                                        .predecessor = pairs->successor};
+    return quota_pairs_after(&reverse, after);
 }

@@ -20,10 +20,14 @@
 #include "conf/base/array.h"
 #include "conf/base/name.h"
 #include "conf/base/parser.h"
+#include "conf/quota/successors.h"
 #include "conf/time/hours.h"
 #include "shm/util/json_fields.h"
 
 enum { LIMIT_ENTRIES_MAX = 20 }; /* limits of one file that get entries of their own */
+
+/* The `line` of an added or removed limit that has its entry. */
+#define RECORDED UINT32_MAX
 
 /* The login user of a process that has none. */
 #define NO_LOGIN ((uid_t)-1)
@@ -68,37 +72,49 @@ static bool audit_limit_if_changed(struct daemon *daemon, struct file_edit *edit
     return true;
 }
 
-/* Give each limit that was changed, added or removed an entry of its own. Edit both configurations
- * so that they no longer differ in those limits, because the caller describes the remaining
- * differences in one entry. */
-static void audit_changed_limits(struct daemon *daemon, struct file_edit *edit, struct conf *old,
-                                 struct conf *new) {
+static void drop_recorded_limits(struct conf *conf) {
     size_t kept = 0;
 
-    for (size_t i = 0; i < new->limits; i++) {
-        const struct conf_limit *after = &new->limit[i];
-        struct conf_limit *before = section_find(old, old->limits, after);
-        const bool recorded = audit_limit_if_changed(daemon, edit, before, after);
-        if (recorded && before != NULL) {
-            before->limit = after->limit;
+    for (size_t i = 0; i < conf->limits; i++) {
+        if (conf->limit[i].line != RECORDED) {
+            conf->limit[kept++] = conf->limit[i];
         }
-        if (!recorded || before != NULL) {
-            new->limit[kept++] = *after;
+    }
+    conf->limits = kept;
+}
+
+/* Give each limit that was changed, added or removed an entry of its own, but no renamed quota.
+ * Edit both configurations so that they no longer differ in those limits, because the caller
+ * describes the remaining differences in one entry. */
+static void audit_changed_limits(struct daemon *daemon, struct file_edit *edit, struct conf *old,
+                                 struct conf *new) {
+    struct quota_pairs pairs;
+    const bool is_paired = quota_pairs_find(old, new, &pairs);
+
+    for (size_t i = 0; is_paired && i < new->limits; i++) {
+        struct conf_limit *after = &new->limit[i];
+        const struct conf_limit *before = quota_pairs_before(&pairs, after);
+        if (pairs.predecessor[i] != NULL || !audit_limit_if_changed(daemon, edit, before, after)) {
+            continue;
+        }
+        if (before != NULL) {
+            after->limit = before->limit;
+        } else {
+            after->line = RECORDED;
         }
     }
 
-    new->limits = kept;
-
-    /* Then record the limits that were removed. */
-    kept = 0;
-    for (size_t i = 0; i < old->limits; i++) {
-        const struct conf_limit *before = &old->limit[i];
-        if (section_find(new, new->limits, before) != NULL ||
-            !audit_limit_if_changed(daemon, edit, before, NULL)) {
-            old->limit[kept++] = *before;
+    for (size_t i = 0; is_paired && i < old->limits; i++) {
+        struct conf_limit *before = &old->limit[i];
+        if (quota_pairs_after(&pairs, before) == NULL &&
+            audit_limit_if_changed(daemon, edit, before, NULL)) {
+            before->line = RECORDED;
         }
     }
-    old->limits = kept;
+
+    quota_pairs_free(&pairs);
+    drop_recorded_limits(old);
+    drop_recorded_limits(new);
 }
 
 /* Give each limit the number that the file has for it, whatever its hours and warm_up allow now. */
