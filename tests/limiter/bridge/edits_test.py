@@ -145,6 +145,17 @@ class SingleHost(Site):
         self.override("clear", "--sender", "eve")
         self.send(1, sender="eve")
 
+    def test_reload_and_changes_say_that_it_is_one_quota(self):
+        self.begin(each("old") + limit("relay"))
+        self.override("set", "8", "--sender", "bob", "--for", "1h")
+        renames = ('[limit "old"] for messages becomes [limit "new"], limit of [limit "new"] for messages 6 per day -> 7 per day, '
+                   f'[limit "relay"] for messages becomes [host "{HOST}"]')
+        self.assertIn(f": {renames}\n", self.reload(each("new").replace("6/day", "7/day") + SCOPE))
+
+        def edits():
+            return [change["what"] for change in json.loads(self.type("changes", "--json"))["changes"] if change["kind"] == "file"]
+        self.assertEqual(wait_for("the entry", edits), [renames])
+
     def test_two_names_are_swapped(self):
         def plans(of_bob, of_eve):
             return each(of_bob, "senders = bob") + each(of_eve, "senders = eve")
@@ -268,16 +279,38 @@ class ThreeHosts(SingleHost):
     def test_while_a_member_is_down(self):
         self.begin(limit("old"))
         self.send(6)
-        self.shut_down([self.first])
-        self.write(limit("new"))
-        for node in self.nodes[1:]:
-            self.type("reload", "--wait", "0", node=node, status=WAITS)
+        self.rename_while_a_member_is_down(limit("new"))
         left = sum(self.leaves(node, 0.3) for node in self.nodes[1:] * 3)
         self.assertLessEqual(left, 3)
 
         self.start([self.first])
         self.settle()
         self.assert_rest(3 - left)
+
+    def rename_while_a_member_is_down(self, limits):
+        self.shut_down([self.first])
+        self.write(limits)
+        for node in self.nodes[1:]:
+            self.type("reload", "--wait", "0", node=node, status=WAITS)
+        wait_for("a coordinator", lambda: self.nodes[1].status()["session"])
+
+    def test_override_takes_a_name_that_waits_for_a_member(self):
+        self.begin(each("old"))
+        self.rename_while_a_member_is_down(each("new"))
+        answer = self.type("override", "set", "2", "--sender", "bob", "--limit", "new", "--for", "1h", node=self.nodes[1])
+        self.assertIn('[limit "new"] is still [limit "old"]', answer)
+
+        self.start([self.first])
+        self.settle()
+        self.assert_rest(2)
+
+    def test_override_refuses_a_name_that_two_files_give_to_different_quotas(self):
+        def plans(hourly, daily):
+            return limit(hourly, "count_per = sender", "message_rate = 40/h") + each(daily)
+        self.begin(plans("a", "b"))
+        self.rename_while_a_member_is_down(plans("b", "a"))
+        answer = self.type("override", "set", "12", "--sender", "bob", "--limit", "a", "--for", "1h", node=self.nodes[1], status=78)
+        self.assertIn("is one quota now, and another in the new file", answer)
 
     def test_a_comment_on_one_member_needs_no_commit(self):
         limits = [limit(name, f"hosts = {host}.example", "message_rate = 9/day") for name, host in zip("abzy", "abab", strict=True)]
