@@ -93,6 +93,25 @@ def parts_for_one_sender(t: Trial) -> None:
     t.finish()
 
 
+@site(*EXIM, short=("exim-light",))
+def parts_of_several_batches(t: Trial) -> None:
+    """Messages exceed both their sender's limit and max_rcpt. That defers no other mail to their host, and raises no warning."""
+    t.options.nodes = 1
+    receiver_of(t)
+    t.limit(scope=False, senders=f"from:{SENDER}", recipients=(90, 1))
+    t.start()
+    for _ in range(2):
+        (large,) = t.send([(SENDER, people(210))])
+        await_output(t, f"grep {large.queue_id} /var/log/exim4/mainlog", "leaves in parts")
+        t.require("not forced" not in (status := command(t, "slotshare status")), status)
+        (bystander,) = t.send([(OTHER, people(1))])
+        t.until_arrived([bystander], "the other sender's message has arrived")
+        t.require("defer" not in (log := command(t, f"grep {bystander.queue_id} /var/log/exim4/mainlog")), log)
+    t.finish()
+    refused = t.servers[0].host.read("/var/log/exim4/mainlog").count("alternate response")
+    t.require(refused <= 2, f"{refused} transports were refused, and a second one of a message can make Exim skip the host")
+
+
 @site(*HARAKA)
 def limit_falls_below_waiting_mail(t: Trial) -> None:
     """A message is parked when its limit falls below its recipients, of whom some are unknown, and some greylisted."""
