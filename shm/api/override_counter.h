@@ -21,3 +21,7 @@ int override_counter_set(slotshare *handle, const struct slotshare_section *name
  * @return as slotshare_override_clear(); SLOTSHARE_ECONFIG only if override_names_one_counter() */
 int override_counter_clear(slotshare *handle, const struct slotshare_section *names,
                            uint32_t *ended, const struct error_text *error);
+
+/** Just before a commit, end the overrides of the counters that it removes. Otherwise they would
+ * apply again if their limit returned. */
+void override_counter_end_with_limits(const struct segment *segment);

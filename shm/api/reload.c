@@ -29,6 +29,7 @@
 #include "conf/time/wall_clock.h"
 #include "shm/api/handle.h"
 #include "shm/api/host_clock.h"
+#include "shm/api/override_counter.h"
 #include "shm/api/reload_change.h"
 #include "shm/api/report_reply.h"
 #include "shm/limits/caps.h"
@@ -182,6 +183,7 @@ static int activate_rule_set(const struct segment *segment, uint32_t owner, cons
 
     const int result = reload_publish_pending_rules(segment, owner, conf, error);
     if (result == SLOTSHARE_OK) {
+        override_counter_end_with_limits(segment);
         caps_activate_pending_rules(segment);
     }
 

@@ -194,6 +194,13 @@ class SingleHost(Site):
         self.assertEqual([customer for customer in customers if f"sender:{customer},messages to 8 ends" in answer], customers[1:])
         wait_for("their end", lambda: len(json.loads(self.type("override", "list", "--json"))["overrides"]) == 1)
 
+    def test_a_lower_limit_that_has_ended_stays_away_when_its_quota_returns(self):
+        self.begin(each("each"))
+        self.override("set", "0", "--sender", "eve", "--for", "1h")
+        self.assertIn("sender:eve,messages to 0 ends", self.reload(SCOPE))
+        self.reload(each("each"))
+        self.assert_rest(6, sender="eve")
+
     def test_check_says_what_reload_would_refuse(self):
         def check():
             return subprocess.run([self.first.slotshare, "check", self.first.config], capture_output=True, text=True, check=True).stderr
