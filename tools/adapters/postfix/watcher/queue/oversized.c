@@ -34,7 +34,7 @@ struct oversized {
     char about[SLOTSHARE_COUNTER_MAX + 1]; /* the counter of the limit that is too small */
     unsigned recipients;                   /* of the refused delivery */
     size_t queued_recipients;              /* of all its deliveries */
-    bool is_before_reload; /* Postfix was reloaded after the refusal */
+    bool is_before_reload;                 /* Postfix was reloaded after the refusal */
     int64_t refused_at;
     int64_t seen_at; /* when it was last known to be queued */
 };
@@ -55,17 +55,14 @@ static void note_smallest_limit(struct oversized *message, const struct route *r
                    is_found ? limit.counter : "recipients");
 }
 
-static bool share_a_warning(const struct oversized *one, const struct oversized *other) {
-    return strcmp(one->sender, other->sender) == 0 && strcmp(one->about, other->about) == 0;
-}
-
-/* Name the other messages that share this one's warning. @return their recipients */
+/* Name the other messages under the same limit, which senders can share.
+ * @return their recipients */
 static size_t write_other_messages(FILE *out, const struct oversized *message) {
     size_t recipients = 0;
     unsigned count = 0;
 
     TABLE_FOREACH(struct oversized, other, &messages) {
-        if (other == message || !share_a_warning(message, other)) {
+        if (other == message || strcmp(other->about, message->about) != 0) {
             continue;
         }
         recipients += other->queued_recipients;
