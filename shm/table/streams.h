@@ -29,8 +29,7 @@ static inline uint64_t streams_generation(const struct segment *segment) {
  * @return NULL: that pace does not hold this stream */
 struct stream_row *streams_find(const struct segment *segment, uint64_t hash, uint32_t pace);
 
-/** In a full set, this replaces a stream that is only kept for the next campaign.
- * @return NULL: there is no room */
+/** @return NULL: there is no room */
 struct stream_row *streams_find_or_add(const struct segment *segment, uint64_t hash, uint32_t pace);
 
 struct stream_state stream_read(const struct stream_row *row);
@@ -47,12 +46,6 @@ void stream_keep(const struct segment *segment, struct stream_row *row, uint32_t
 bool streams_may_exist(const struct segment *segment);
 
 uint32_t streams_count_of_pace(const struct segment *segment, uint32_t pace);
-
-/** Keep all streams of a pace as stream_keep() does, for about ten minutes after this time from
- * now.
- */
-void streams_keep_of_pace(const struct segment *segment, uint32_t pace, uint32_t ms);
-
 void streams_free_of_pace(const struct segment *segment, uint32_t pace);
 
 /** Return whether a stream has found no room within the last minute. */

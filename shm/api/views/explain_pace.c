@@ -44,8 +44,7 @@ static bool read_pace(const struct segment *segment, struct pace_hold hold,
         out->is_paused = stream.policy.is_paused;
         entry->pause_ms = stream.pause_ms;
         entry->wait_ms = paces_wait_ms(&hold, PACE_CONNECTION);
-        const bool is_in_force = !entry->is_resting || entry->wait_ms > 0;
-        entry->delays_mail = (pace_has_gap(&entry->pace) && is_in_force) || out->is_paused;
+        entry->delays_mail = pace_has_gap(&entry->pace) || out->is_paused;
     } else {
         out->is_paused = entry->pause_ms > 0;
         entry->wait_ms = MAX(entry->wait_ms, entry->pause_ms);

@@ -93,22 +93,6 @@
     X(PAUSES_BY_CHANCE, "a few refusals pause a stream after its pace has let go")                 \
     X(BLOCK_LOOKS_FUTILE, "refusals in a row widen a gap until it is futile")                      \
     X(ANY_BOUNCE_GROWS, "a pause grows although its probe was accepted")                           \
-    X(NO_HOLD, "a gap narrows past its floor at once")                                             \
-    X(SAME_HOLD, "a proof makes the next hold no longer")                                          \
-    X(FLOOR_STAYS, "a refusal within a hold leaves the floor")                                     \
-    X(NO_DOUBT, "a hold that has ended early postpones no floor")                                  \
-    X(PROVED_LETS_GO, "a pace lets go although slowing has helped")                                \
-    X(TESTS_ALONE, "a host holds while another one tests")                                         \
-    X(NO_WAIT, "a closed receiver is asked at each turn")                                          \
-    X(PROBES_ALONE, "each stream probes a closed receiver by itself")                              \
-    X(STREAM_LEAVES, "a stream that was refused at the pace leaves it within a hold")              \
-    X(BYSTANDER_STAYS, "a stream that was refused once stays paced")                               \
-    X(PROOF_FORGOTTEN, "a proved pace is not kept for the next campaign")                          \
-    X(LONG_HOLD_KEPT, "a campaign begins with the long hold of the last one")                      \
-    X(LULL_FOR_EVER, "small batches never reach a test")                                           \
-    X(NEVER_RESTS, "a pace that holds no mail is shown to slow it")                                \
-    X(KEPT_PACES_CROWD, "paces that rest leave no room for new ones")                              \
-    X(KEPT_STREAMS_CROWD, "streams that are only kept leave no room for new ones")                 \
     X(PACE_REVIVED, "late news revives a pace that an operator has ended")
 
 #define MUTANT_NUMBER(name, text) MUTANT_##name,

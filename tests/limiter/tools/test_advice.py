@@ -8,7 +8,6 @@ import contextlib
 import ctypes
 import errno
 import json
-import mmap
 import os
 import platform
 import re
@@ -146,7 +145,7 @@ class Advice(Case):
         """The note names a line and its section. With that line, the receiver has a rate."""
         text = f'[limit "moody"]\nhosts = {HOST}\nconnections = 99\n'
         segment = self.open(text)
-        with contextlib.ExitStack() as stack:  # refusals that were in flight together begin the gap at once
+        with contextlib.ExitStack() as stack:  # refusals that were in flight together widen the gap at once
             for slot in [stack.enter_context(segment.acquire(host=HOST)) for _ in range(30)]:
                 slot.report("421 4.7.0 unusual rate")
         for number in range(40):
@@ -163,58 +162,6 @@ class Advice(Case):
         self.assertIn(f"host:{HOST},messages", limits)
         self.assertIn("limit:moody", limits)
         self.assertNotIn(",messages", self.type("slotshare explain --host bystander.example --json")[1])
-
-    def remember_rate(self, segment, pace, per_minute):
-        """Learning takes minutes, so write what it leaves in the pace's row: see shm/table/pace_words.h."""
-        with segment.acquire(host=HOST, binding="out") as slot:
-            slot.report("421 4.7.0 unusual rate")
-        path = json.loads(self.type("shmstat --json")[1])["segment"]["path"]
-        with open(path, "r+b") as file, mmap.mmap(file.fileno(), 0) as memory:
-            row = memory.find(f"{pace}\0".encode().ljust(160, b"\0") + HOST.encode()) - 112
-            (identity,) = struct.unpack_from("Q", memory, row + 72)
-            struct.pack_into("Q", memory, row + 24, 600000)
-            struct.pack_into("Q", memory, row + 48, 1 | identity % 16 << 2 | 1200 << 6 | 100 << 49 | 1 << 60)
-            struct.pack_into("QQ", memory, row + 80, 0, per_minute << 32 | 60000 << 44)
-
-    def follow_learned_rate(self, segment, pace, write_file):
-        explain = f"slotshare explain --host {HOST} --binding out --json"
-        self.remember_rate(segment, pace, 95)
-        why = json.loads(self.type(explain)[1])
-        self.assertEqual(why["learned_per_minute"], 95)
-        self.assertIn("about 95 messages a minute", why["answer"])
-        self.assertNotIn("slowed", why["answer"] + self.type("slotshare override list")[1] + self.type("slotshare status")[1])
-
-        self.assertEqual(self.call(SLOTSHARE, "reload", write_file(why["answer"].partition("to make that a limit, ")[2]))[0], 0)
-        rates = [limit for limit in json.loads(self.type(explain)[1])["counters"] if limit["counter"].endswith(",messages")]
-        self.assertEqual([(limit["counter"], limit["limit"]) for limit in rates], [(f"{pace},messages", 95)])
-        self.assertIsNone(json.loads(self.type("slotshare explain --host bystander.example --json")[1])["learned_per_minute"])
-
-    def test_a_learned_rate_gets_a_section(self):
-        text = "[global]\ncount_per = binding host\nconnections = 8\n"
-
-        def write_file(advice):
-            lines = re.match(r"add to slotshare.ini: (\[.*?\]) (count_per = \w+) (message_rate = \d+/min)", advice).groups()
-            return self.config(text + "\n".join(lines) + "\n")
-        self.follow_learned_rate(self.open(text), f"binding:out,host:{HOST}", write_file)
-
-    def test_a_learned_rate_joins_its_limit(self):
-        text = f'[limit "big"]\nhosts = {HOST}\nconnections = 8\n'
-
-        def write_file(advice):
-            return self.config(text + re.match(r'set in \[limit "big"\]: (message_rate = \d+/min)', advice)[1] + "\n")
-        self.follow_learned_rate(self.open(text), "limit:big", write_file)
-
-    def test_a_learned_rate_joins_a_copy_of_a_providers_limit(self):
-        text = f'[limit "big"]\nhosts = {HOST}\nconnections = 8\n'
-        providers = f"{self.config('')}.d/providers.ini"
-        os.mkdir(os.path.dirname(providers))
-        with open(providers, "w", encoding="utf-8") as file:
-            file.write(text)
-
-        def write_file(advice):
-            line = re.match(rf'copy \[limit "big"\] from {providers} to slotshare.ini, and set there: (message_rate = \d+/min)', advice)[1]
-            return self.config(f"{text}{line}\n")
-        self.follow_learned_rate(self.open(""), "limit:big", write_file)
 
     def test_many_receivers_are_slowed(self):
         segment = self.open(EACH_HOST)

@@ -227,7 +227,7 @@ class FromSegment(Case):
             "cause", "until", "base_limit", "refusal", "commands",
             "format", "answer", "from", "binding", "sender", "domain", "host", "counter", "scope", "limit", "reserve",
             "clustered", "option", "section", "file", "line", "source", "share", "in_use", "cluster_in_use", "session", "would_admit",
-            "observed", "reason", "scopes", "holders", "answered", "nodes", "waits", "learned_per_minute", "counters", "decided_by"})
+            "observed", "reason", "scopes", "holders", "answered", "nodes", "waits", "counters", "decided_by"})
         self.assertEqual(found["counters"], [one_counter(found)])
         for step in found["scopes"]:
             self.assertEqual(set(step), {"scope", "applies", "set", "limit", "observed", "source"})

@@ -18,7 +18,6 @@
  */
 
 #include "conf/base/name.h"
-#include "include/private/learned.h"
 #include "shm/monitor/health/list.h"
 #include "shm/monitor/snapshot.h"
 #include "tools/slotshare/bridge_client.h"
@@ -62,11 +61,9 @@ struct findings {
     const json_t *held_sender;      /* the row from explain_find_sender_at_limit() */
     struct problem_list problems;   /* those of `status` that concern this mail (concern.h) */
     const json_t *failing;          /* this mail's row with the most failures; NULL: none */
-    bool is_behind_relay;   /* target.relay takes the mail of the explained counter past it */
-    bool failing_is_shared; /* that row also has other mail */
-    struct slotshare_learned_rate learned;  /* per_minute is 0 if no pace has learned one */
-    struct slotshare_detail learned_detail; /* of the counter of that pace */
-    char bridge_error[1024];                /* error of the request to the bridge; "": none */
+    bool is_behind_relay;    /* target.relay takes the mail of the explained counter past it */
+    bool failing_is_shared;  /* that row also has other mail */
+    char bridge_error[1024]; /* error of the request to the bridge; "": none */
 };
 
 /** Return whether the question is about a counter, and not about a connection. */
@@ -145,12 +142,6 @@ void explain_write_sender_at_limit(FILE *line, const struct findings *facts);
 
 /** Add a clause if the last refusal is about the rate of a sender's domain, and slows no mail. */
 void explain_write_ignored_domain_rate(FILE *line, const struct findings *facts);
-
-/** Set facts->learned and facts->learned_detail. */
-void explain_find_learned_rate(slotshare *handle, struct findings *facts);
-
-/** Add clauses with facts->learned, if there is one, and with the lines that make it a limit. */
-void explain_write_learned_rate(FILE *line, const struct findings *facts);
 
 /** Return the line that answers whether mail flows. free() it. NULL: out of memory */
 char *explain_summary_line(const struct findings *facts);

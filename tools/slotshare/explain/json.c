@@ -147,14 +147,13 @@ static json_t *limits_json(const struct findings *facts) {
 static json_t *origin_fields_json(const struct findings *facts) {
     const struct slotshare_explanation *why = &facts->why;
     json_t *waits = json_object_get(facts->snapshot.answer, "waits");
-    const unsigned learned = facts->learned.per_minute;
 
     if (facts->file != NULL) {
         return json_pack("{s:s, s:o}", "from", "config", "file", text_to_json_string(facts->file));
     }
 
     /* clang-format off */
-    return json_pack("{s:s, s:b, s:b, s:o, s:o, s:o, s:b, s:o, s:o, s:o?}",
+    return json_pack("{s:s, s:b, s:b, s:o, s:o, s:o, s:b, s:o, s:o}",
                      "from", "segment",
                      "session", why->session,
                      "would_admit", why->would_admit,
@@ -163,8 +162,7 @@ static json_t *origin_fields_json(const struct findings *facts) {
                      "holders", snapshot_rows_json(&facts->snapshot, VIEW_SLOTS),
                      "answered", (int)facts->snapshot.answered,
                      "nodes", snapshot_rows_json(&facts->snapshot, VIEW_NODES),
-                     "waits", waits != NULL ? json_incref(waits) : json_array(),
-                     "learned_per_minute", learned != 0 ? json_integer(learned) : NULL);
+                     "waits", waits != NULL ? json_incref(waits) : json_array());
     /* clang-format on */
 }
 
