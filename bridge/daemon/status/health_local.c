@@ -197,29 +197,6 @@ static void check_uncommitted_config(struct daemon *daemon, struct problem_list 
     }
 }
 
-static void add_ineffective_override_problems(const struct status *status,
-                                              struct problem_list *out) {
-    for (size_t i = 0; i < status->overrides; i++) {
-        const char *reason = status->override[i].without_effect;
-
-        /* The field "of" names what the override applies to. */
-        json_t *override_fields =
-            reason != NULL ? override_json(status->override[i].override) : NULL;
-        const struct problem_facts facts = {
-            .kind = "override-without-effect",
-            .level = PROBLEM_WARNING,
-            .node = "",
-            .about = field_text(override_fields, "of"),
-            .cost = reason,
-            .advice = "put the limit into the file, and clear the override"};
-
-        if (override_fields != NULL) {
-            problem_add(out, &facts, "the override of %s has no effect", facts.about);
-        }
-        json_decref(override_fields);
-    }
-}
-
 /* ---- this bridge ---- */
 
 void daemon_describe_state_write_error(const struct daemon *daemon, char *out, size_t size) {
@@ -354,7 +331,6 @@ static void check_membership(struct daemon *daemon, struct problem_list *out) {
 
     check_member_configs(daemon, out);
     check_uncommitted_config(daemon, out);
-    add_ineffective_override_problems(&daemon->status, out);
     check_duplicate_member(daemon, out);
     add_problem_if_ca_host_is_silent(daemon, out);
     add_problem_if_clock_differs(daemon, out);

@@ -433,20 +433,6 @@ class OneMember(Case):
         wait_for("the new limit", lambda: worker.explain().limit == 5)
         ends(node, "file-refused")
 
-    def test_an_override_without_effect(self):
-        limit = '[limit "a"]\nmax_outbound_connections = 9\n'
-        node = self.member(limit)
-        wait_for("a session", lambda: node.status()["session"])
-        self.succeeds(node, "slotshare override set 5 --limit a --for 1h --wait 150")
-        edit(node, limit, "; none\n")
-        self.succeeds(node, "slotshare reload --no-limits --wait 150")
-        appears(node, "override-without-effect", "put the limit into the file, and clear the override")
-        edit(node, "; none\n", limit.replace("9", "5"))
-        self.succeeds(node, "slotshare reload --wait 150")
-        node.cluster.take_until([node.cluster.worker(0)], 5, 5)
-        self.succeeds(node, "slotshare override clear --limit a --wait 150")
-        ends(node, "override-without-effect")
-
     def test_a_state_directory_that_was_removed(self):
         for is_restored in (True, False):
             node = self.member()
