@@ -150,7 +150,7 @@ static void compare_limit(struct differences *list, const struct conf *old,
     struct limit_differences differs = find_differences(old, before, now, after);
     if (before->scope != after->scope) { /* these two are written in another way there */
         differs.count_per = false;
-        differs.names = false;
+        differs.names = !quota_has_same_names(old, before, now, after);
     }
     if (memcmp(&differs, &(struct limit_differences){0}, sizeof differs) == 0) {
         return;

@@ -73,6 +73,16 @@ static uint64_t hash_of_all_names(const struct names *names) {
     return hash;
 }
 
+bool quota_has_same_names(const struct conf *conf, const struct conf_limit *limit,
+                          const struct conf *other_conf, const struct conf_limit *other) {
+    struct names ours;
+    struct names theirs;
+
+    read_names(conf, limit, &ours);
+    read_names(other_conf, other, &theirs);
+    return hash_of_all_names(&ours) == hash_of_all_names(&theirs);
+}
+
 /* Return the kinds of names, as enum conf_part bits.
  * @param also  count only names that these have, too; NULL: all */
 static unsigned kinds_of_names(const struct names *names, const struct names *also) {

@@ -27,6 +27,10 @@ const struct conf_limit *quota_pairs_after(const struct quota_pairs *pairs,
 const struct conf_limit *quota_pairs_before(const struct quota_pairs *pairs,
                                             const struct conf_limit *after);
 
+/** Return whether two limits have the same names, be they in the header or in a list. */
+bool quota_has_same_names(const struct conf *conf, const struct conf_limit *limit,
+                          const struct conf *other_conf, const struct conf_limit *other);
+
 /** Return the rate limit that the file of `conf` has in the same section; NULL: it has none. */
 const struct conf_limit *quota_find_in_section(const struct conf *conf,
                                                const struct conf_limit *like);

@@ -15,43 +15,55 @@ static bool is_named(const struct conf_limit *limit, const char *name) {
     return limit->scope == SLOTSHARE_SCOPE_LIMIT && strcasecmp(limit->binding, name) == 0;
 }
 
-/* Return a quota that the edit gives this name, or takes it from; NULL: there is none.
- * @param others  pairs.successor or pairs.predecessor, whichever belongs to `conf` */
-static const struct conf_limit *
-find_other_side(const struct conf *conf, const struct conf_limit **others, const char *name) {
-    for (size_t i = 0; i < conf->limits; i++) {
-        if (others[i] != NULL && is_named(&conf->limit[i], name)) {
-            return others[i];
-        }
-    }
-    return NULL;
+/* What a name of the pending file stands for in the limits in force. */
+struct meaning {
+    const struct conf_limit *limit; /* NULL: nothing yet */
+    bool is_unclear;
+};
+
+static bool is_same_section(const struct conf_limit *one, const struct conf_limit *other) {
+    struct conf_limit with_same_option = *other;
+    with_same_option.option = one->option;
+    return section_compare(one, &with_same_option) == 0;
 }
 
-static bool has_limit_named(const struct conf *conf, const char *name) {
-    for (size_t i = 0; i < conf->limits; i++) {
-        if (is_named(&conf->limit[i], name)) {
-            return true;
+/* Each option of a [limit] has a past of its own. An edit can merge two sections, or swap them. */
+static struct meaning find_meaning(const struct quota_pairs *pairs, const char *name) {
+    const struct conf *pending = pairs->next;
+    struct meaning found = {.limit = NULL};
+
+    for (const struct conf_limit *limit = pending->limit; limit < pending->limit + pending->limits;
+         limit++) {
+        if (!is_named(limit, name)) {
+            continue;
+        }
+
+        const struct conf_limit *before = quota_pairs_before(pairs, limit);
+        const struct conf_limit *namesake =
+            section_find(pairs->current, pairs->current->limits, limit);
+        found.is_unclear |= namesake != NULL && namesake != before;
+        if (before != NULL) {
+            found.is_unclear |= found.limit != NULL && !is_same_section(found.limit, before);
+            found.limit = before;
         }
     }
-    return false;
+    return found;
 }
 
 static int translate(const char *program, const struct quota_pairs *pairs, const char **name,
                      char buffer[SLOTSHARE_BINDING_MAX + 1]) {
-    const struct conf_limit *former = find_other_side(pairs->next, pairs->predecessor, *name);
-    const struct conf_limit *future = find_other_side(pairs->current, pairs->successor, *name);
-    const bool is_in_both =
-        has_limit_named(pairs->current, *name) && has_limit_named(pairs->next, *name);
+    const struct meaning meaning = find_meaning(pairs, *name);
+    const struct conf_limit *former = meaning.limit;
     char header[CONF_SECTION_TEXT];
 
-    if (is_in_both && (former != NULL || future != NULL)) {
+    if (meaning.is_unclear) {
         print_line(stderr,
-                   "%s: nothing has changed, because [limit \"%s\"] is one quota now, and another "
-                   "in the new file. 'slotshare status' says what that file waits for",
+                   "%s: nothing has changed, because [limit \"%s\"] has other quotas in the new "
+                   "file than now. 'slotshare status' says what that file waits for",
                    program, *name);
         return EX_CONFIG;
     }
-    if (former == NULL) {
+    if (former == NULL || is_named(former, *name)) {
         return EX_OK;
     }
 

@@ -156,6 +156,10 @@ class SingleHost(Site):
             return [change["what"] for change in json.loads(self.type("changes", "--json"))["changes"] if change["kind"] == "file"]
         self.assertEqual(wait_for("the entry", edits), [renames])
 
+    def test_reload_says_that_a_quota_has_lost_a_name_on_its_way_to_a_scope(self):
+        self.begin(limit("relay", f"hosts = {HOST} b.example", "message_rate = 9/day"))
+        self.assertIn(f'names in [host "{HOST}"] for messages changed', self.reload(SCOPE))
+
     def test_two_names_are_swapped(self):
         def plans(of_bob, of_eve):
             return each(of_bob, "senders = bob") + each(of_eve, "senders = eve")
@@ -314,10 +318,12 @@ class ThreeHosts(SingleHost):
     def test_override_refuses_a_name_that_two_files_give_to_different_quotas(self):
         def plans(hourly, daily):
             return limit(hourly, "count_per = sender", "message_rate = 40/h") + each(daily)
-        self.begin(plans("a", "b"))
-        self.rename_while_a_member_is_down(plans("b", "a"))
-        answer = self.type("override", "set", "12", "--sender", "bob", "--limit", "a", "--for", "1h", node=self.nodes[1], status=78)
-        self.assertIn("is one quota now, and another in the new file", answer)
+        messages, recipients, hosts = "message_rate = 9/day", "recipient_rate = 9/day", "hosts = b.example"
+        self.begin(plans("a", "b") + limit("c", hosts, messages) + limit("d", hosts, recipients))
+        self.rename_while_a_member_is_down(plans("b", "a") + limit("merged", hosts, messages, recipients))
+        for names in ("--sender", "bob", "--limit", "a"), ("--limit", "merged", "--rate", "messages"):
+            answer = self.type("override", "set", "8", *names, "--for", "1h", node=self.nodes[1], status=78)
+            self.assertIn("has other quotas in the new file than now", answer)
 
     def test_a_comment_on_one_member_needs_no_commit(self):
         limits = [limit(name, f"hosts = {host}.example", "message_rate = 9/day") for name, host in zip("abzy", "abab", strict=True)]

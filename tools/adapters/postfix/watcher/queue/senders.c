@@ -24,8 +24,9 @@ struct origin {
 struct suspect {
     struct keyed keyed;
     char sender[SENDER_BYTES];
-    struct origin origin; /* with the domain of most of its unknown recipients */
-    int64_t lead;         /* of that domain in the vote */
+    struct origin
+        origin;   /* with the domain that over half of its bounces had, or else a late one */
+    int64_t lead; /* of that domain in the vote */
     bool has_many_addresses;
     int64_t listed;   /* its recipients in the last listing */
     int64_t fresh;    /* its unknown recipients since then */
