@@ -2,10 +2,10 @@
 /*
  * Warn of limits and overrides that are in force, but do not act as their author expects.
  *
- * - Limits count the next hop. If Postfix or Exim sends all mail through a relay (Exim calls it
- *   a smarthost), limits of the recipients' domains or MX hosts never see that mail.
+ * - Limits count the next hop. If a mail server sends all mail through a relay, or smarthost,
+ *   limits of the recipients' domains or MX hosts never see that mail.
  * - A tighter setting can hide a limit: the [global] default that comes with the providers'
- *   list, or a _rate_delay of Postfix.
+ *   list, or a delay in the mail server's own settings.
  * - A warm-up with an old date, as in a copied section, gives a cold address the full limit.
  *
  * The providers' list is the drop-in file that `slotshare providers on` writes. A negative limit
@@ -22,6 +22,8 @@
 
 #include "conf/base/parser.h"
 #include "shm/monitor/suggested_command.h"
+#include "shm/util/json_fields.h"
+#include "tools/slotshare/adapters.h"
 #include "tools/slotshare/commands.h"
 #include "tools/slotshare/routes.h"
 #include "tools/slotshare/server_query.h"
@@ -34,10 +36,22 @@ static bool concerns_mail_server(void) {
 
 /* ---- behind a relay ---- */
 
-/* Find the usual relay of Postfix, and return false if it has none. */
-static bool find_postfix_relay(struct relay *out) {
-    *out = routes_find_one(ROUTES_OF_POSTFIX, UNLISTED_DOMAIN, /* sender = */ "");
-    return out->name[0] != '\0';
+static const char *server_at(size_t index) {
+    return field_text(json_array_get(adapters_all(), index), "name");
+}
+
+/* Find the usual relay of the first mail server whose relay hides the recipients' domains.
+ * @return false: there is none */
+static bool find_hiding_relay(struct relay *out) {
+    for (size_t i = 0; i < json_array_size(adapters_all()); i++) {
+        if (routes_hide_domains(server_at(i))) {
+            *out = routes_usual_relay(server_at(i));
+            if (out->name[0] != '\0') {
+                return true;
+            }
+        }
+    }
+    return false;
 }
 
 /* Return whether a limit applies to mail that has this name as its domain and as its MX host. With
@@ -50,15 +64,15 @@ static bool covers_receiver(const struct conf *conf, const struct conf_limit *li
 
 /* Return whether a limit does not apply to the mail through a relay. A relay without brackets has
  * MX hosts, which any of the operator's own sections may name. */
-static bool misses_relay(const struct conf *conf, const struct conf_limit *limit,
-                         const struct relay *relay) {
+static bool misses_relay(const struct conf *conf, const struct conf_limit *limit, const char *relay,
+                         bool is_host) {
     if (covers_receiver(conf, limit, NULL)) {
         return false;
     }
-    if (relay->is_host || conf_line_is_in_provider_list(conf, limit->line)) {
-        return !covers_receiver(conf, limit, relay->name);
+    if (is_host || conf_line_is_in_provider_list(conf, limit->line)) {
+        return !covers_receiver(conf, limit, relay);
     }
-    return !section_matches_name(conf, limit, PART_DOMAIN, relay->name);
+    return !section_matches_name(conf, limit, PART_DOMAIN, relay);
 }
 
 static void suggest_limit_for_relay(const char *option, const char *names) {
@@ -81,9 +95,10 @@ static bool is_limit_for_relay(const struct conf *conf, const struct conf_limit 
 static void warn_of_relay(const struct conf *conf, const struct relay *relay, const char *example) {
     char header[CONF_SECTION_TEXT];
     print_line(stderr,
-               "warning: Postfix sends %s through %s. Limits of recipients' domains and MX hosts, "
+               "warning: %s sends %s through %s. Limits of recipients' domains and MX hosts, "
                "such as %s, do not apply to that mail.",
-               relay->is_certain ? "all mail" : "mail without another route", relay->name, example);
+               relay->server, relay->is_certain ? "all mail" : "mail without another route",
+               relay->name, example);
 
     for (const struct conf_limit *limit = conf->limit; limit < conf->limit + conf->limits;
          limit++) {
@@ -124,77 +139,67 @@ static bool limits_other_hosts(const struct conf *conf, const char *host) {
     return false;
 }
 
-/* The smarthosts of Exim that have no limit of their own, although other hosts have. */
-struct unlimited_smarthosts {
-    const struct conf *conf;
-    char names[1024]; /* separated by commas */
-};
-
-static void note_smarthost(const struct next_hop *hop, void *data) {
-    struct unlimited_smarthosts *found = data;
-    const size_t length = strlen(found->names);
-
-    if (limits_other_hosts(found->conf, hop->relay.name) &&
-        !limits_connections_of_host(found->conf, hop->relay.name)) {
-        (void)snprintf(found->names + length, sizeof found->names - length, "%s%s",
-                       length > 0 ? ", " : "", hop->relay.name);
-    }
-}
-
-static void warn_of_unlimited_smarthosts(const struct conf *conf) {
-    struct unlimited_smarthosts found = {.conf = conf};
+/* Warn of the usual relays that have no limit of their own, although other hosts have. */
+static void warn_of_unlimited_smarthosts(const struct conf *conf, const char *server) {
+    char names[1024] = ""; /* separated by commas */
+    size_t i;
+    const json_t *relay;
     if (!limits_other_hosts(conf, /* host = */ NULL)) {
         return;
     }
 
-    (void)routes_visit_next_hops(ROUTES_OF_EXIM, note_smarthost, &found);
-    if (*found.names != '\0') {
+    const json_t *route = json_object_get(routes_survey(server), "usual");
+    json_array_foreach(json_object_get(route, "relays"), i, relay) {
+        const char *name = field_text(relay, "name");
+        const size_t length = strlen(names);
+        if (limits_other_hosts(conf, name) && !limits_connections_of_host(conf, name)) {
+            (void)snprintf(names + length, sizeof names - length, "%s%s", length > 0 ? ", " : "",
+                           name);
+        }
+    }
+
+    if (*names != '\0') {
         print_line(stderr,
-                   "warning: Exim sends mail through %s. Limits of other hosts, such as the "
+                   "warning: %s sends mail through %s. Limits of other hosts, such as the "
                    "providers', do not apply to that mail.",
-                   found.names);
-        suggest_limit_for_relay("hosts", found.names);
+                   server, names);
+        suggest_limit_for_relay("hosts", names);
     }
 }
 
-/* The limits that apply to a next hop in Postfix's tables, and so have an effect despite the relay.
- */
-struct other_routes {
-    const struct conf *conf;
-    bool *reaches;         /* for each limit of `conf`: it applies to some next hop */
-    bool direct_has_hosts; /* assume that a domain which bypasses the relay has any MX hosts */
-};
+/* Return whether a limit applies to none of the server's next hops.
+ * @param direct_has_hosts  assume that a domain which bypasses the relay has any MX hosts. Its
+ *                          transport is often a local one instead */
+static bool misses_next_hops(const struct conf *conf, const struct conf_limit *limit,
+                             const char *server, bool direct_has_hosts) {
+    size_t i;
+    const json_t *hop;
 
-static void note_next_hop(const struct next_hop *hop, void *data) {
-    const struct other_routes *routes = data;
-    struct relay relay = hop->relay;
+    json_array_foreach(json_object_get(routes_survey(server), "next_hops"), i, hop) {
+        const bool is_host =
+            field_is_true(hop, "is_direct") ? !direct_has_hosts : field_is_true(hop, "is_host");
+        if (!misses_relay(conf, limit, field_text(hop, "name"), is_host)) {
+            return false;
+        }
+    }
+    return true;
+}
 
-    /* The transport of such a domain is often a local one. */
-    if (hop->is_direct) {
-        relay.is_host = !routes->direct_has_hosts;
-    }
-    for (size_t i = 0; i < routes->conf->limits; i++) {
-        routes->reaches[i] |= !misses_relay(routes->conf, &routes->conf->limit[i], &relay);
-    }
+static bool certainly_misses_all_mail(const struct conf *conf, const struct conf_limit *limit,
+                                      const char *server) {
+    return field_is_true(routes_survey(server), "is_complete") &&
+           misses_next_hops(conf, limit, server, /* direct_has_hosts = */ true);
 }
 
 /* Warn if some limit applies neither to the relay nor to any other route. The warning names one
  * example, by preference the operator's own limit that is last in the files. */
 static void warn_of_limits_behind_relay(const struct conf *conf, const struct relay *relay) {
-    struct other_routes routes = {.conf = conf, .reaches = calloc(conf->limits + 1, sizeof(bool))};
-    if (routes.reaches == NULL) {
-        return;
-    }
-    (void)routes_visit_next_hops(ROUTES_OF_POSTFIX, note_next_hop, &routes);
-
     const struct conf_limit *newest = NULL; /* the last in the files, so probably added last */
     bool misses_provider_limit = false;
     for (const struct conf_limit *limit = conf->limit; limit < conf->limit + conf->limits;
          limit++) {
-        if (limit->limit < 0 || routes.reaches[limit - conf->limit]) {
-            continue;
-        }
-        if (!misses_relay(conf, limit, relay)) {
+        if (limit->limit < 0 || !misses_relay(conf, limit, relay->name, relay->is_host) ||
+            !misses_next_hops(conf, limit, relay->server, /* direct_has_hosts = */ false)) {
             continue;
         }
 
@@ -204,7 +209,6 @@ static void warn_of_limits_behind_relay(const struct conf *conf, const struct re
             newest = limit;
         }
     }
-    free(routes.reaches);
 
     char header[CONF_SECTION_TEXT];
     if (newest != NULL) {
@@ -217,45 +221,38 @@ static void warn_of_limits_behind_relay(const struct conf *conf, const struct re
 /* This fails a check, so it must be certain. Another member of a cluster, a table that cannot be
  * listed, or the program behind a binding can have the mail of such a limit. */
 static void print_defeated_limits(const struct conf *conf, const struct relay *relay) {
-    struct other_routes routes = {
-        .conf = conf, .reaches = calloc(conf->limits + 1, sizeof(bool)), .direct_has_hosts = true};
     char header[CONF_SECTION_TEXT], last[CONF_SECTION_TEXT] = "";
 
-    const bool is_certain = routes.reaches != NULL && !conf->clustered &&
-                            routes_visit_next_hops(ROUTES_OF_POSTFIX, note_next_hop, &routes);
-    for (size_t i = 0; is_certain && i < conf->limits; i++) {
+    for (size_t i = 0; !conf->clustered && i < conf->limits; i++) {
         const struct conf_limit *limit = &conf->limit[i];
-        const bool is_defeated = limit->limit >= 0 && !routes.reaches[i] &&
+        const bool is_defeated = limit->limit >= 0 &&
+                                 certainly_misses_all_mail(conf, limit, relay->server) &&
                                  !conf_line_is_in_provider_list(conf, limit->line) &&
                                  section_matches_name(conf, limit, PART_BINDING, NULL);
 
         /* A section has an element for each of its limits. */
         if (is_defeated && strcmp(section_format_header(limit, header), last) != 0) {
             print_line(stdout,
-                       "Postfix does not obey %s, because it sends that mail through %s. Limit the "
-                       "relay instead, or see \"With a relay\" in docs/mta/postfix.md",
-                       header, relay->name);
+                       "%s does not obey %s, because it sends that mail through %s. Limit the "
+                       "relay instead, or see \"With a relay\" in docs/mta/%s.md",
+                       relay->server, header, relay->name,
+                       field_text(adapter_named(relay->server), "command"));
             memcpy(last, header, sizeof last);
         }
     }
-    free(routes.reaches);
 }
 
-bool relay_defeats_section(const struct conf *conf, const char *section, struct relay *relay) {
-    struct other_routes routes = {
-        .conf = conf, .reaches = calloc(conf->limits + 1, sizeof(bool)), .direct_has_hosts = true};
+bool relay_defeats_section(const char *server, const struct conf *conf, const char *section,
+                           struct relay *relay) {
     char header[CONF_SECTION_TEXT];
-    bool is_defeated = false;
 
-    const bool is_certain = routes.reaches != NULL && find_postfix_relay(relay) &&
-                            routes_visit_next_hops(ROUTES_OF_POSTFIX, note_next_hop, &routes);
-    for (size_t i = 0; is_certain && i < conf->limits; i++) {
+    *relay = routes_usual_relay(server);
+    for (size_t i = 0; relay->name[0] != '\0' && i < conf->limits; i++) {
         if (strcmp(section_format_header(&conf->limit[i], header), section) == 0) {
-            is_defeated = !routes.reaches[i];
+            return certainly_misses_all_mail(conf, &conf->limit[i], server);
         }
     }
-    free(routes.reaches);
-    return is_defeated;
+    return false;
 }
 
 int list_limits_behind_relay(const char *path) {
@@ -265,7 +262,7 @@ int list_limits_behind_relay(const char *path) {
 
     (void)conf_load(path, &conf, &errors);
     conf_errors_free(&errors);
-    if (conf != NULL && find_postfix_relay(&relay)) {
+    if (conf != NULL && find_hiding_relay(&relay)) {
         print_defeated_limits(conf, &relay);
     }
 
@@ -295,7 +292,7 @@ static const struct conf_limit *find_overridden_limit(const struct conf *conf,
 void warn_of_ineffective_override(const struct conf *conf, const struct conf_override *override,
                                   const struct slotshare_section *names) {
     struct relay relay;
-    if (conf == NULL || !concerns_mail_server() || !find_postfix_relay(&relay)) {
+    if (conf == NULL || !concerns_mail_server() || !find_hiding_relay(&relay)) {
         return;
     }
 
@@ -304,7 +301,7 @@ void warn_of_ineffective_override(const struct conf *conf, const struct conf_ove
     /* --limit with --domain selects the counter of one domain, which need not be the relay. */
     const bool is_other_counter =
         names->limit != NULL && names->domain != NULL && strcasecmp(names->domain, relay.name) != 0;
-    if (!is_other_counter && !misses_relay(conf, limit, &relay)) {
+    if (!is_other_counter && !misses_relay(conf, limit, relay.name, relay.is_host)) {
         return;
     }
 
@@ -402,33 +399,22 @@ void warn_of_ineffective_limits(const struct conf *conf) {
     (void)fflush(stdout);
     warn_of_ended_warm_ups(conf);
     warn_of_limit_above_default(conf);
-    if (concerns_mail_server() && find_postfix_relay(&relay)) {
+    if (concerns_mail_server() && find_hiding_relay(&relay)) {
         warn_of_limits_behind_relay(conf, &relay);
-    } else if (concerns_mail_server()) {
-        warn_of_unlimited_smarthosts(conf);
+        return;
+    }
+    for (size_t i = 0; concerns_mail_server() && i < json_array_size(adapters_all()); i++) {
+        warn_of_unlimited_smarthosts(conf, server_at(i));
     }
 }
 
-void warn_of_rate_delays(void) {
-    static const char suffix[] = "_rate_delay = ";
-    if (!concerns_mail_server()) {
-        return;
-    }
-
-    char *settings = server_query((const char *const[]){"postconf", "-nx", NULL}, /* input = */ "",
-                                  /* has_succeeded = */ NULL);
-    for (char *rest = settings; rest != NULL;) {
-        const char *line = strsep(&rest, "\n");
-        const char *match = strstr(line, suffix);
-        if (match != NULL && strtol(match + strlen(suffix), NULL, 10) > 0) {
-            print_line(stderr,
-                       "warning: Postfix has %s. It also waits that long after each message that "
-                       "a limit defers, so held mail delays other mail. If that transport sends by "
-                       "SMTP, write a message_rate instead, and run:",
-                       line);
-            print_line(stderr, "    postconf -X %.*s && postfix reload", (int)strcspn(line, " "),
-                       line);
+void warn_of_delaying_settings(void) {
+    for (size_t i = 0; concerns_mail_server() && i < json_array_size(adapters_all()); i++) {
+        size_t k;
+        const json_t *warning;
+        json_array_foreach(json_object_get(routes_survey(server_at(i)), "warnings"), k, warning) {
+            print_line(stderr, "warning: %s:", field_text(warning, "text"));
+            print_line(stderr, "    %s", field_text(warning, "command"));
         }
     }
-    free(settings);
 }

@@ -20,10 +20,10 @@
 #include "shm/monitor/bypass/detect_bypass.h"
 #include "shm/monitor/health/clock_jump.h"
 #include "shm/monitor/health/host.h"
+#include "tools/slotshare/adapter_problems.h"
 #include "tools/slotshare/bridge_client.h"
 #include "tools/slotshare/config_file.h"
 #include "tools/slotshare/override_list.h"
-#include "tools/slotshare/postfix_health.h"
 
 enum { WATCH_MS = 1000 /* between two readings of the segment */ };
 
@@ -173,7 +173,7 @@ void problems_collect(const struct bridge_client *client, struct snapshot *snaps
 
     const bool lacks_segment =
         read_result == SLOTSHARE_ENOSEGMENT || read_result == SLOTSHARE_EGONE;
-    postfix_health_add_problems(lacks_segment, out);
+    adapter_problems_add(lacks_segment, out);
     if (has_segment && client->is_single_host && snapshot->status_file == NULL) {
         add_override_notes(snapshot->handle, out);
     }

@@ -1,16 +1,17 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * Ask this host's mail server where it routes mail, because limits and pauses see only the next
- * hop. The number of programs that a call starts does not depend on the number of domains, and all
- * calls share one time limit (server_query.h).
+ * Ask an adapter where this host's mail server routes mail, because limits and pauses see only the
+ * next hop. A call starts one program of the adapter, and all calls share one time limit
+ * (server_query.h). A `server` is the name of an adapter (adapters.h).
+ *
+ * The answers are JSON, as tools/adapters/setup/routes.py defines them. A *hop* has a "name", which
+ * is normalized here. A *route* has the hops "relays", and a "doubt" if the mail can take another.
  */
+#include <jansson.h>
 #include <stdbool.h>
-#include <stddef.h>
 
 #include <slotshare/slotshare.h>
-
-enum route_server { ROUTES_OF_POSTFIX, ROUTES_OF_EXIM };
 
 /** Stands for the domains that have no route of their own. */
 #define UNLISTED_DOMAIN "unlisted.invalid"
@@ -19,34 +20,28 @@ struct relay {
     char name[SLOTSHARE_DOMAIN_MAX + 1];       /**< the name of the relay; "": there is none */
     bool is_host;                              /**< it is in brackets, so it has no MX hosts */
     bool is_certain;                           /**< no setting can choose another route */
-    bool is_of_exim;                           /**< limits of the recipients' domains still apply */
+    bool passes_domain;                        /**< limits of the recipients' domains still apply */
     char transport[SLOTSHARE_BINDING_MAX + 1]; /**< also without a relay; "": unknown */
+    const char *server;                        /**< that has this route */
 };
 
-struct route_question {
-    const char *const *domains;
-    size_t count;
-    const char *sender; /**< the envelope sender; "": unknown */
-};
+/** Return whether the server is on this host, and has an adapter that knows its routes. */
+bool routes_can_be_asked(const char *server);
 
-/** Find the first relay of each domain. A server that is not installed has none.
- * @param out  has an element for each domain
- * @return false: the server has not answered in time, so `out` has no relays */
-bool routes_find(enum route_server server, const struct route_question *question,
-                 struct relay *out);
+/** The same, and whether limits then see a relay in place of the recipients' domains. */
+bool routes_hide_domains(const char *server);
 
-/** The same for one domain. */
-struct relay routes_find_one(enum route_server server, const char *domain, const char *sender);
+/** @param domains  an object whose keys are domains. This sets each value to the domain's route,
+ *                 with the relays of all senders */
+void routes_find(const char *server, json_t *domains);
 
-/** A place to which some mail can go. */
-struct next_hop {
-    struct relay relay;
-    bool is_direct; /**< it is no relay, but a recipients' domain that bypasses the usual one */
-};
+/** Find the first relay of one domain. A server that cannot be asked has none.
+ * @param sender  the envelope sender; "": unknown */
+struct relay routes_find_one(const char *server, const char *domain, const char *sender);
 
-typedef void next_hop_visitor(const struct next_hop *hop, void *data);
+/** Return the server's "next_hops", whether that list "is_complete", its "warnings", and the route
+ * "usual" of UNLISTED_DOMAIN. Only the first call asks, and its answer lasts. */
+const json_t *routes_survey(const char *server);
 
-/** Visit the next hops in the server's settings and tables, some of them more than once. Of Exim,
- * these are the relays of UNLISTED_DOMAIN.
- * @return false: mail can have other next hops, as from a database or a pattern */
-bool routes_visit_next_hops(enum route_server server, next_hop_visitor *visit, void *data);
+/** Return the first relay of that usual route. */
+struct relay routes_usual_relay(const char *server);

@@ -6,107 +6,114 @@
 #include <poll.h>
 #include <signal.h>
 #include <stdlib.h>
-#include <string.h>
 #include <sys/mman.h>
 #include <unistd.h>
 
+#include "base/macros.h"
 #include "base/time_units.h"
 #include "shm/system/clock.h"
 #include "tools/slotshare/subprocess.h"
 
-static int64_t patience_left_ms = (int64_t)SERVER_QUERY_PATIENCE_S * MS_PER_S;
-static bool has_given_up;
+enum {
+    ENDING_MS = 100, /* of the patience, for killing a child */
+    START_MS = 120 * MS_PER_S
+};
+
+static int64_t patience_left_ms = (int64_t)SERVER_QUERY_PATIENCE_S * MS_PER_S - ENDING_MS;
 
 void server_query_give_up(void) {
-    has_given_up = true;
+    patience_left_ms = 0;
 }
 
 bool server_query_has_given_up(void) {
-    return has_given_up;
+    return patience_left_ms <= 0;
 }
 
-struct query {
-    const char *const *arguments;
-    const char *input;
+struct call {
+    int (*run)(const void *data);
+    const void *data;
 };
 
-/* In the child. The input is a file in memory, because a pipe could fill while nobody reads the
- * output. */
-static int run_query(const void *data) {
-    const struct query *query = data;
-    const size_t length = strlen(query->input);
+static int run_in_own_group(const void *data) {
+    const struct call *call = data;
 
-    const int input = memfd_create("query", MFD_CLOEXEC);
-    if (input < 0 || pwrite(input, query->input, length, 0) != (ssize_t)length) {
-        return EXIT_FAILURE;
-    }
-    return subprocess_exec(query->arguments, input);
+    (void)setpgid(0, 0);
+    return call->run(call->data);
 }
 
-/* @return false: the end has not come by the deadline */
-static bool copy_to_end(int fd, FILE *out, int64_t deadline) {
-    char block[BUFSIZ];
+struct source {
+    int fd;
+    int64_t deadline;
+    bool is_late;
+};
 
-    for (;;) {
-        struct pollfd readable = {.fd = fd, .events = POLLIN};
-        const int64_t left_ms = deadline - clock_ms();
-        const int ready = left_ms > 0 ? poll(&readable, 1, (int)left_ms) : 0;
-        if (ready < 0 && errno == EINTR) {
-            continue;
-        }
-        if (ready <= 0) {
-            return false;
-        }
+/* For json_load_callback(). @return 0: the end, or the deadline */
+static size_t read_in_time(void *block, size_t size, void *data) {
+    struct source *source = data;
+    struct pollfd readable = {.fd = source->fd, .events = POLLIN};
+    int ready;
 
-        const ssize_t length = read(fd, block, sizeof block);
-        if (length <= 0) {
-            return true;
-        }
-        (void)fwrite(block, 1, (size_t)length, out);
-    }
+    do {
+        const int64_t left_ms = source->deadline - clock_ms();
+        ready = left_ms > 0 ? poll(&readable, 1, (int)left_ms) : 0;
+    } while (ready < 0 && errno == EINTR);
+
+    source->is_late = ready <= 0;
+    const ssize_t length = source->is_late ? 0 : read(source->fd, block, size);
+    return length > 0 ? (size_t)length : 0;
 }
 
-/* @return false: it has failed, or has not ended in time */
-static bool read_answer(const struct query *query, FILE *answer) {
-    const int64_t deadline = clock_ms() + patience_left_ms;
+json_t *server_query(const char *who, int (*run)(const void *data), const void *data) {
     pid_t child;
-
-    FILE *output = subprocess_fork(run_query, query, &child);
-    if (output == NULL) {
-        return false;
+    if (server_query_has_given_up()) {
+        return NULL;
     }
-    if (copy_to_end(fileno(output), answer, deadline)) {
-        patience_left_ms = deadline - clock_ms();
-        return subprocess_close(output, child);
+
+    FILE *output = subprocess_fork(run_in_own_group, &(struct call){run, data}, &child);
+    if (output == NULL) {
+        return NULL;
+    }
+
+    (void)poll(&(struct pollfd){.fd = fileno(output), .events = POLLIN}, 1, START_MS);
+    struct source source = {.fd = fileno(output), .deadline = clock_ms() + patience_left_ms};
+    json_t *answer = json_load_callback(read_in_time, &source, JSON_DECODE_ANY, NULL);
+
+    if (!source.is_late) {
+        const int64_t left_ms = source.deadline - clock_ms();
+        patience_left_ms = MAX(left_ms, 1);
+        (void)subprocess_close(output, child);
+        return answer;
     }
 
     /* Do not wait for its end, because a program that hangs in the kernel outlives the signal. */
-    (void)kill(child, SIGKILL);
+    (void)kill(-child, SIGKILL);
     (void)fclose(output);
     server_query_give_up();
     fprintf(stderr,
-            "warning: '%s %s' has not answered within %d s, so this answer lacks the mail "
-            "server's routes. Test its tables and the DNS.\n",
-            query->arguments[0], query->arguments[1], SERVER_QUERY_PATIENCE_S);
-    return false;
+            "warning: %s has not answered within %d s, so this answer lacks the mail server's "
+            "routes. Test its tables and the DNS.\n",
+            who, SERVER_QUERY_PATIENCE_S);
+    return answer;
 }
 
-char *server_query(const char *const *arguments, const char *input, bool *has_succeeded) {
-    char *text = NULL;
-    size_t size;
-    bool is_answered = false;
+struct program {
+    const char *const *arguments;
+    const json_t *question;
+};
 
-    FILE *answer = has_given_up ? NULL : open_memstream(&text, &size);
-    if (answer != NULL) {
-        is_answered = read_answer(&(struct query){arguments, input}, answer);
-        if (fclose(answer) != 0 || has_given_up) {
-            free(text);
-            text = NULL;
-        }
-    }
+/* The input is a file in memory, because a pipe could fill while nobody reads the output. */
+static int exec_with_question(const void *data) {
+    const struct program *program = data;
 
-    if (has_succeeded != NULL) {
-        *has_succeeded = is_answered && text != NULL;
+    const int input = memfd_create("query", MFD_CLOEXEC);
+    if (input < 0 || (program->question != NULL && json_dumpfd(program->question, input, 0) != 0)) {
+        return EXIT_FAILURE;
     }
-    return text;
+    (void)lseek(input, 0, SEEK_SET);
+    return subprocess_exec(program->arguments, input);
+}
+
+json_t *server_query_program(const char *who, const char *const *arguments,
+                             const json_t *question) {
+    return server_query(who, exec_with_question, &(struct program){arguments, question});
 }

@@ -1,21 +1,26 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * Run a program of the mail server, such as postmap, and read its answer. Such a program hangs if a
- * table's database or the DNS does, and that is when an operator needs an answer. So all queries of
- * one command share SERVER_QUERY_PATIENCE_S. When that is spent, the program is killed, a warning
- * goes to standard error, and each further query fails at once.
+ * Ask a question about the mail server in a child process, and read its answer as JSON. The answer
+ * hangs if a table's database or the DNS does, and that is when an operator needs the command. So
+ * all queries of one command share SERVER_QUERY_PATIENCE_S. When that is spent, the child and its
+ * descendants are killed, a warning goes to standard error, and each further query fails at once.
+ *
+ * On a busy host, the mere start of an interpreter can take that long. So the time counts from the
+ * child's first output, and the child prints an empty line before it asks anything.
  */
+#include <jansson.h>
 #include <stdbool.h>
 
-enum { SERVER_QUERY_PATIENCE_S = 4 };
+enum { SERVER_QUERY_PATIENCE_S = 5 };
 
-/**
- * @param input          its standard input
- * @param has_succeeded  set to whether it has exited with 0; can be NULL
- * @return its output, which the caller frees; NULL: it has not ended in time, or could not start
- */
-char *server_query(const char *const *arguments, const char *input, bool *has_succeeded);
+/** @param who  names the asked party in the warning
+ * @param run   prints the answer in the child, and returns its exit status
+ * @return a new value; NULL: there is no answer */
+json_t *server_query(const char *who, int (*run)(const void *data), const void *data);
+
+/** The same with a program. @param question  its standard input; can be NULL */
+json_t *server_query_program(const char *who, const char *const *arguments, const json_t *question);
 
 /** Make no more queries, because another process has already waited for the server in vain. */
 void server_query_give_up(void);

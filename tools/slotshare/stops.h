@@ -11,7 +11,7 @@
 #include "tools/slotshare/bridge_client.h"
 
 #define GAP_RELAY "relay"         /**< the cause of a gap: a relay hides the receiver */
-#define GAP_NO_ANSWER "no-answer" /**< the mail server has not said in time whether one does */
+#define GAP_NO_ANSWER "no-answer" /**< it is unknown whether one does */
 
 /** Return the first of the "gaps" of a pause or a host that has this cause; NULL: none has. */
 const json_t *stops_find_gap(const json_t *owner, const char *cause);

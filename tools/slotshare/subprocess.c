@@ -3,30 +3,21 @@
 #include "tools/slotshare/subprocess.h"
 
 #include <fcntl.h>
-#include <limits.h>
 #include <stdlib.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
 int subprocess_exec(const char *const *arguments, int input) {
-    char path[PATH_MAX];
-
     const int dev_null = open("/dev/null", O_RDWR | O_CLOEXEC);
     (void)dup2(input >= 0 ? input : dev_null, STDIN_FILENO);
     (void)dup2(dev_null, STDERR_FILENO);
 
-    (void)snprintf(path, sizeof path, "/usr/sbin/%s", arguments[0]);
-    (void)execvp(arguments[0], (char *const *)arguments);
-    (void)execv(path, (char *const *)arguments);
+    (void)execv(arguments[0], (char *const *)arguments);
     return EXIT_FAILURE;
 }
 
 static int exec_without_input(const void *arguments) {
     return subprocess_exec(arguments, /* input = */ -1);
-}
-
-FILE *subprocess_open(const char *const *arguments, pid_t *child) {
-    return subprocess_fork(exec_without_input, arguments, child);
 }
 
 FILE *subprocess_fork(int (*run)(const void *data), const void *data, pid_t *child) {
@@ -58,14 +49,18 @@ bool subprocess_close(FILE *output, pid_t child) {
     return waitpid(child, &status, 0) == child && status == 0;
 }
 
-json_t *subprocess_ask_own_command(const char *script, const char *command) {
-    char own_path[PATH_MAX] = "";
-    pid_t child;
-    if (readlink("/proc/self/exe", own_path, sizeof own_path - 1) <= 0) {
-        return NULL;
-    }
+void subprocess_find_own_program(char path[PATH_MAX]) {
+    const ssize_t length = readlink("/proc/self/exe", path, PATH_MAX - 1);
+    path[length > 0 ? length : 0] = '\0';
+}
 
-    FILE *output = subprocess_open((const char *const[]){own_path, script, command, NULL}, &child);
+json_t *subprocess_ask_own_command(const char *script, const char *command) {
+    char own_path[PATH_MAX];
+    pid_t child;
+
+    subprocess_find_own_program(own_path);
+    FILE *output = subprocess_fork(exec_without_input,
+                                   (const char *const[]){own_path, script, command, NULL}, &child);
     if (output == NULL) {
         return NULL;
     }

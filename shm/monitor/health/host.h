@@ -31,8 +31,6 @@ bool host_postfix_may_be_starting(const struct snapshot *snapshot);
 json_t *host_list_ways_of_sending(const struct snapshot *snapshot);
 #define WAY_POSTFIX "Postfix"
 #define WAY_EXIM "Exim"
-#define WAY_HARAKA "Haraka"
-#define WAY_KUMOMTA "KumoMTA"
 #define WAY_GATE "the gate"
 #define WAY_BYPASS "a program" /**< that has SMTP connections without a slot */
 

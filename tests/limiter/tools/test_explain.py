@@ -12,6 +12,7 @@ import unittest
 
 from kit.support import (BAD_CONFIG, CONFIG, COUNTER, FULL, HOST, LIMIT_LINE, NO_HOST, SHMSTAT, SLOTSHARE,
                          UNAVAILABLE, USAGE, Case, eventually, own_network, serve_dns)
+from kit import route_programs
 from kit.holder_report import reporting
 
 # All six scopes, each of which would apply to (bulk, yahoo.com, mx.yahoo.com).
@@ -431,6 +432,7 @@ class Named(Case):
     def test_a_backup_host_gets_no_mail(self):
         self.assertIn('mail WAITS: [host "closed.example"] is closed', self.ask("backup.example"))
 
+    @route_programs.needs_adapters
     def test_the_relay_of_postfix(self):
         self.environment["PATH"] = f"{self.folder}:{os.environ['PATH']}"
         with reporting(self.path("slotshare")):
@@ -442,15 +444,17 @@ class Named(Case):
                 os.chmod(self.write("postconf", f"#!/bin/sh\necho '{values}'\n"), 0o755)
                 self.assertRegex(self.ask("gmail.com"), f"^gmail.com: {answer}")
 
+    @route_programs.needs_adapters
     def test_a_relay_that_dns_lacks_is_named(self):
         self.environment["PATH"] = f"{self.folder}:{os.environ['PATH']}"
         os.chmod(self.write("postconf", "#!/bin/sh\necho 'no-relay.example\nhash:/transport'\n"), 0o755)
         with reporting(self.path("slotshare")):
             self.assertIn("no-relay.example", self.call(SLOTSHARE, "explain", "--server", self.server, "gmail.com")[2])
 
+    @route_programs.needs_adapters
     def test_mail_has_the_limits_of_exims_smarthost(self):
         self.environment["PATH"] = f"{self.folder}:{os.environ['PATH']}"
-        os.chmod(self.write("exim4", "#!/bin/sh\necho 'route_list = * closed.example::587 byname'\n"), 0o755)
+        os.chmod(self.write("exim4", f"#!/bin/sh\n{route_programs.smarthost('closed.example::587')}\n"), 0o755)
         with reporting(self.path("slotshare"), server="Exim"):
             self.assertRegex(self.ask("gmail.com"), "^gmail.com: mail WAITS: .*; Exim probably sends it through closed.example$")
 

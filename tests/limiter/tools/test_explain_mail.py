@@ -129,6 +129,7 @@ class Advice(Case):
             self.assertEqual(("allow more" in answer, "deliver no mail" in answer), (sent > 0, sent == 0), answer)
 
 
+@route_programs.needs_adapters
 class Waiting(Case):
     def answers(self, limits, row, entry=("none", ""), options=(), **settings):
         """Return those for two domains, and for one that DNS does not know. entry: of transport_maps"""
@@ -185,7 +186,8 @@ class Waiting(Case):
             self.assertNotIn("through", self.answers(RELAY, "limit:relay", ("far.example", entry))[0])
 
     def test_the_default_transport_can_name_the_relay(self):
-        self.assertRegex(self.answers(RELAY, "limit:relay", default_transport="smtp:[relay.example]")[0], RELAYED)
+        far = self.answers(RELAY, "limit:relay", default_transport="smtp:[relay.example]")[0]
+        self.assertRegex(far, RELAYED.replace("probably", "Postfix"))
 
     def test_only_domains_of_the_transport_map_bypass_the_relay(self):
         far, near, unknown = self.behind_relay("limit:other", "near.example", "smtp:")

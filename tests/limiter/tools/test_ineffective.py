@@ -17,6 +17,7 @@ def advised(errors):
     return "".join(re.findall(r"(?m)^    (.*\n)", errors))
 
 
+@route_programs.needs_adapters
 class Ineffective(Case):
     def postconf(self, text):
         os.chmod(self.write("postconf", f"#!/bin/sh\necho '{text}'\n"), 0o755)
@@ -36,11 +37,13 @@ class Ineffective(Case):
             self.assertRegex(self.warnings(*words), f"all mail through {RELAY}.* do not apply", words)
 
     def test_the_next_hop_of_the_default_transport_is_a_relay(self):
-        for route, warning in (f"smtp:[{RELAY}]:587", f"without another route through {RELAY}"), ("smtp", "^$"), ("error:no mail", "^$"):
+        for route, warning in (f"smtp:[{RELAY}]:587", f"all mail through {RELAY}"), ("smtp", "^$"), ("error:no mail", "^$"):
             self.postconf("")
             self.write("postconf", f"#!/bin/sh\n{route_programs.POSTCONF}\n")
             self.environment["default_transport"] = route
             self.assertRegex(self.warnings("check", self.config(PARTNER)), warning)
+        self.environment |= {"default_transport": f"smtp:[{RELAY}]", "relay_domains": "own.example"}
+        self.assertIn("without another route", self.warnings("check", self.config(PARTNER)))
 
     def test_a_limit_for_another_route_of_the_tables_applies(self):
         other = '[limit "other"]\nhosts = smtp.other.example\nconnections = 3\n'

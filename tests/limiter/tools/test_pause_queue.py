@@ -20,16 +20,19 @@ class Queue(PauseCase):
     def setUp(self):
         super().setUp()
         self.begin()
+        os.mkdir(self.path("bin"))
+        os.makedirs(self.path("share/slotshare/adapters"))
+        self.write("share/slotshare/adapters/postfix.json", '{"name": "Postfix", "command": "postfix"}')
 
     def pause(self, who, *queued, prefix=()):
         """Return the answer, and what it had when the queue was read."""
-        answer, earlier, script = (Path(self.path(name)) for name in ("answer", "earlier", "slotshare-postfix"))
+        answer, earlier, script = (Path(self.path(name)) for name in ("answer", "earlier", "bin/slotshare-postfix"))
         mail = json.dumps({"mail": [{"sender": sender, "envelope": "", "count": 1} for sender in queued]})
         script.write_text(f"#!/bin/sh\ncp '{answer}' '{earlier}'\ncat <<'END'\n{mail}\nEND\n", "utf-8")
         script.chmod(0o755)
 
         with reporting(self.path("slotshare")), answer.open("w") as output:
-            subprocess.run([*prefix, shutil.copy(SLOTSHARE, self.path("slotshare")), "pause", "--from", who], stdout=output,
+            subprocess.run([*prefix, shutil.copy(SLOTSHARE, self.path("bin")), "pause", "--from", who], stdout=output,
                            check=True, env=os.environ | {"SLOTSHARE_DIR": self.folder, "LD_LIBRARY_PATH": f"{BUILD}/lib"})
         return answer.read_text("utf-8"), earlier.read_text("utf-8")
 

@@ -8,6 +8,7 @@ import unittest
 from pathlib import Path
 
 from kit.paths import SOURCE
+from kit import route_programs
 from kit.support import BAD_CONFIG, SLOTSHARE, USAGE, Case
 from kit.terminal import Terminal
 
@@ -34,12 +35,13 @@ class Providers(Case):
     def most(self, host, **options):
         return min(self.limits(host, **options).values(), default=None)
 
+    @route_programs.needs_adapters
     def test_on_prints_a_limit_for_exims_smarthost(self):
         self.environment.update(PATH=f"{self.folder}:{os.environ['PATH']}", MAIL_CONFIG=self.folder)
         for route, hosts in (("relay.example::587", ["relay.example"]), ("relay.example/mx::587", ["relay.example"]),
                              ("a.example::587:b.example", ["a.example", "b.example"])):
             self.write("test.ini", "")
-            os.chmod(self.write("exim4", f"#!/bin/sh\necho 'route_list = * {route} byname'\n"), 0o755)
+            os.chmod(self.write("exim4", f"#!/bin/sh\n{route_programs.smarthost(route)}\n"), 0o755)
             warning, _, *section = self.call(SLOTSHARE, "providers", "--config", self.file, "on")[2].splitlines()
             self.assertIn(f"Exim sends mail through {', '.join(hosts)}.", warning)
             self.write("test.ini", "\n".join(map(str.strip, section)))

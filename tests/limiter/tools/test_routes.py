@@ -1,14 +1,15 @@
 #!/usr/bin/env -S sh -c 'exec "${0%/*}/../../kit/python" "$0" "$@"'
 # SPDX-License-Identifier: MIT
-# Labels: quick
 """The commands agree on whether a relay carries paused or limited mail off."""
 import json
 import os
+import shutil
 import unittest
 from pathlib import Path
 
 from kit import route_programs
 from kit.holder_report import reporting
+from kit.paths import BUILD
 from kit.support import FULL, SLOTSHARE, serve_dns
 from test_pause import PauseCase
 
@@ -17,6 +18,7 @@ PARTNER = '[limit "partner"]\ndomains = partner.example\nconnections = 3\n'
 HANGS = "exec sleep 600"
 
 
+@route_programs.needs_adapters
 class RoutesCase(PauseCase):
     def program(self, name, script):
         os.chmod(self.write(name, f'#!/bin/sh\necho {name} >>"{self.path("runs")}"\n{script}\n'), 0o755)
@@ -79,6 +81,39 @@ class Postfix(RoutesCase):
                 self.table(entries)
                 self.all_say(is_held)
 
+    def test_a_class_of_domains_has_its_own_transport(self):
+        self.environment |= {"relayhost": "", "parent_domain_matches_subdomains": "relay_domains"}
+        self.program("postmap", route_programs.postmap({"far.example": "OK"}))
+        for name, value, is_held in (("relay_domains", "near.example, far.example", False), ("relay_domains", "example", False),
+                                     ("relay_domains", "!far.example example", True), ("relay_domains", "proxy:mysql:/own.cf", False),
+                                     ("relay_domains", self.write("own", "# far\nFar.Example\n"), False),
+                                     ("virtual_mailbox_domains", "far.example", False), ("virtual_mailbox_domains", "example", True)):
+            with self.subTest(name=name, value=value):
+                self.environment |= {"relay_domains": "", name: value, name.partition("_")[0] + "_transport": f"relay:[{RELAY}]"}
+                self.type("pause --to far.example", 0 if is_held else FULL)
+        self.environment["relay_domains"] = "far.example"
+        self.all_say(is_held=False)
+
+    def test_transport_maps_precede_the_class(self):
+        self.environment |= {"relay_domains": "far.example", "relay_transport": f"relay:[{RELAY}]"}
+        self.table({"far.example": "smtp:"})
+        self.all_say(is_held=True)
+
+    def test_each_relay_of_a_route_must_be_paused(self):
+        self.environment |= {"relayhost": f"[{RELAY}], [second.example]", "sender_dependent_relayhost_maps": "hash:/senders"}
+        self.program("postmap", route_programs.postmap({"@shop.example": "[third.example]:587", "bob@shop.example": "DUNNO"}))
+        for relay in RELAY, "second.example", "third.example":
+            self.assertIn(f"pause --to {relay}", self.type("pause --to far.example", FULL))
+            self.type(f"pause --to {relay}")
+        self.type("pause --to far.example")
+
+    def test_a_route_that_is_unknown_is_no_pause(self):
+        self.environment |= {"relayhost": "", "transport_maps": "mysql:/routes.cf"}
+        for program, reason in ("postmap", "mysql:/routes.cf cannot be read"), ("postconf", "postconf fails"):
+            self.program(program, "exit 1")
+            self.assertIn(reason, " ".join(self.type("pause --to far.example", FULL).split()))
+            self.assertEqual(self.causes(), ["no-answer"])
+
     def test_a_pattern_gets_only_the_whole_address(self):
         self.table({"far.example": "smtp:"}, "regexp:/map")
         self.all_say(is_held=False)
@@ -115,7 +150,7 @@ class Postfix(RoutesCase):
         self.environment["transport_maps"] = "mysql:/first, mysql:/second"
         self.program("postmap", HANGS)
         self.write("runs", "")
-        self.assertRegex(self.type("status"), r"(?s)Postfix has not said within 4 s.*'postmap -q' has not answered")
+        self.assertRegex(self.type("status"), r"(?s)Postfix may send this mail through a relay.*Postfix has not answered within 5 s")
         self.assertEqual(Path(self.path("runs")).read_text().count("postmap"), 1)
         self.assertEqual(self.causes(), ["no-answer"])
 
@@ -142,15 +177,29 @@ class Exim(RoutesCase):
         super().setUp()
         self.begin_with("Exim")
 
-    def test_a_router_of_the_operator_hides_a_provider_but_no_domain(self):
+    def test_a_router_of_the_operator_hides_a_provider(self):
         self.program("exim4", route_programs.exim("manualroute", RELAY))
         self.all_say(False, "google", "gmail.com")
-        self.all_say(True, "gmail.com", "gmail.com")
         self.assertIn(f"Exim sends mail through {RELAY}.", self.type(f"check {self.path('test.ini')}"))
 
     def test_an_mx_host_is_no_relay(self):
         self.program("exim4", route_programs.exim("dnslookup", "mx.far.example"))
         self.all_say(True, "google", "gmail.com")
+
+
+class NewAdapter(RoutesCase):
+    def test_its_description_is_enough(self):
+        """A copy of the command has no other adapter."""
+        self.begin_with("Pigeon")
+        os.makedirs(self.path("share/slotshare/adapters"))
+        os.mkdir(self.path("bin"))
+        command = shutil.copy(SLOTSHARE, self.path("bin"))
+        self.environment["LD_LIBRARY_PATH"] = f"{BUILD}/lib"
+        self.write("share/slotshare/adapters/pigeon.json", '{"name": "Pigeon", "programs": ["sh"], "routes": "loft"}')
+        self.program("share/slotshare/loft",
+                     """echo '{"routes": [{"relays": [{"name": "Loft.example", "is_host": true}], "is_certain": true}]}'""")
+        self.assertIn("Pigeon sends it through loft.example", self.call(command, "explain", "far.example")[1])
+        self.assertIn("NOT paused: Pigeon sends this mail through loft.example", self.call(command, "pause", "--to", "far.example")[1])
 
 
 if __name__ == "__main__":

@@ -5,3 +5,4 @@ slotshare_program(slotshare_gate slotshare-gate ${sources} ${PROJECT_SOURCE_DIR}
 target_compile_definitions(slotshare_gate PRIVATE DNS_CACHE_ROWS=4096)
 configure_file(slotshare-gate.service.in slotshare-gate.service @ONLY)
 install(FILES ${CMAKE_CURRENT_BINARY_DIR}/slotshare-gate.service DESTINATION lib/systemd/system)
+describe_adapter(gate adapter.json)

@@ -21,7 +21,7 @@ from usual_file import CONFIGS
 WRONG, USAGE, UNAVAILABLE, FULL, BAD_CONFIG = 1, 64, 69, 75, 78
 
 NO_CLUSTER = 4  # of 'slotshare check --cluster'
-QUERY_PATIENCE_S = 4  # as in server_query.h
+QUERY_PATIENCE_S = 4
 
 USER = GROUP = "slotshare"
 STATE = "/var/lib/slotshare"
@@ -76,8 +76,9 @@ def call(*command: str, **options: Any) -> tuple[int, str]:
     postconf warns each time of any setting that looks wrong."""
     if is_for_status() and (command[0] == "postconf" or "-bP" in command):
         options["timeout"] = QUERY_PATIENCE_S
+    options |= {} if "input" in options else {"stdin": subprocess.DEVNULL}
     try:
-        done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, encoding="utf-8", errors="replace",
+        done = subprocess.run(command, capture_output=True, encoding="utf-8", errors="replace",
                               check=False, env={**os.environ, "PATH": search_path(), "LC_ALL": "C"}, **options)
     except OSError as error:
         return UNAVAILABLE, f"cannot run {command[0]}: {error.strerror}"
@@ -89,10 +90,10 @@ class Tables:
     have_hung = False
 
     @classmethod
-    def query(cls, *arguments: str) -> tuple[int, str]:
+    def query(cls, *arguments: str, keys: str = "") -> tuple[int, str]:
         """Run postmap, as call() does."""
         try:
-            return (UNAVAILABLE, "") if cls.have_hung else call("postmap", *arguments, timeout=QUERY_PATIENCE_S)
+            return (UNAVAILABLE, "") if cls.have_hung else call("postmap", *arguments, input=keys, timeout=QUERY_PATIENCE_S)
         except subprocess.TimeoutExpired as error:
             cls.give_up(f"warning: {unanswered(error)}, so this answer lacks what Postfix's tables say")
             return UNAVAILABLE, ""
@@ -138,6 +139,12 @@ def report(server: str, problems: list[str], is_check: bool = True) -> int:
         return WRONG if problems else 0
     for text in problems:
         print(f"warning: {text}", file=sys.stderr)
+    return 0
+
+
+def print_lost_logins(texts: list[str]) -> int:
+    """For 'slotshare override set 0 --sender'. Print the lines that it shows."""
+    print(json.dumps([f"warning: this does not stop all mail of that sender: {text}" for text in texts]))
     return 0
 
 

@@ -300,7 +300,7 @@ static int run_check(const struct command *self, int argc, char **argv) {
     /* Only a plain check asks the mail server whether it defeats a limit. */
     if (!settings.bridge && !settings.cluster) {
         warn_of_ineffective_limits(conf);
-        warn_of_rate_delays();
+        warn_of_delaying_settings();
         warn_if_reload_would_refuse(self, conf);
     }
     if (status != EX_OK) {

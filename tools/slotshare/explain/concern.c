@@ -8,7 +8,7 @@
  * mail it affects, and is kept if that includes the mail in question. Of the
  * rows of the table of mail, one is chosen that best shows the failed attempts of that mail.
  *
- * Functions named query_ can run Postfix's tools as subprocesses.
+ * Functions named query_ can run an adapter's program.
  */
 #include "tools/slotshare/explain/concern.h"
 
@@ -76,23 +76,24 @@ static bool relay_has_asked_counter(const struct question *question, const struc
     return question_limits_include(&why, facts->target.counter);
 }
 
-/* Run Postfix's tools to find the route of the receiver. If Postfix has a relay without brackets,
+/* Ask for the route of the receiver. If the server has a relay without brackets,
  * `relay` is one of its MX hosts, so the names cannot be compared. */
-static bool query_whether_postfix_uses_relay(const struct findings *facts, const char *relay) {
-    const struct relay route =
-        routes_find_one(ROUTES_OF_POSTFIX, facts->connection.domain, /* sender = */ "");
+static bool query_whether_server_uses_relay(const char *server, const struct findings *facts,
+                                            const char *relay) {
+    const struct relay route = routes_find_one(server, facts->connection.domain, /* sender = */ "");
     return *route.name != '\0' && (!route.is_host || strcmp(route.name, relay) == 0);
 }
 
 /* Return whether the mail may go through this relay. Mail takes its server's relay, unless the
- * question names another next hop, or Postfix's tables have one. This can run subprocesses. */
+ * question names another next hop, or the server's tables have one. This can run subprocesses. */
 static bool query_may_take_relay(const struct question *question, const char *relay) {
     const struct findings *facts = question->facts;
     const bool has_host = *facts->connection.host != '\0';
     if (has_host && (facts->target.mx.count == 0 || facts->target.is_relayed)) {
         return false;
     }
-    if (!explain_is_sent_by_postfix(facts)) {
+    const char *server = explain_server_that_hides_domains(facts);
+    if (server == NULL) {
         return true;
     }
 
@@ -102,7 +103,7 @@ static bool query_may_take_relay(const struct question *question, const char *re
     if (!question_has_receiver(facts)) {
         return true;
     }
-    return query_whether_postfix_uses_relay(facts, relay);
+    return query_whether_server_uses_relay(server, facts, relay);
 }
 
 /* Return whether none of the mail's limits names its receiver. */

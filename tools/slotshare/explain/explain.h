@@ -71,10 +71,12 @@ static inline bool explain_asks_about_counter(const struct findings *facts) {
     return facts->target.counter[0] != '\0';
 }
 
-/** Return whether Postfix is the only program that reports mail on this host. */
-static inline bool explain_is_sent_by_postfix(const struct findings *facts) {
+/** Return the mail server that alone reports mail on this host, if its relays hide the recipients'
+ * domains from the limits, and it can be asked for them. NULL: there is none */
+static inline const char *explain_server_that_hides_domains(const struct findings *facts) {
     const struct mail_reports *reports = &facts->snapshot.reports;
-    return reports->count == 1 && strcmp(reports->report[0]->server, "Postfix") == 0;
+    const bool has_one = reports->count == 1 && routes_hide_domains(reports->report[0]->server);
+    return has_one ? reports->report[0]->server : NULL;
 }
 
 /** Return whether a limit counts events within a window of time, and not open connections. */

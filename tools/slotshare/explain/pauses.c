@@ -27,7 +27,28 @@ static bool holds_mail_in_question(const struct findings *facts, const struct pa
     return name->kind == PAUSE_ALL;
 }
 
+static void find_gaps_once(const struct findings *facts) {
+    if (json_object_get(json_array_get(facts->snapshot.pauses, 0), "gaps") == NULL) {
+        relays_set_gaps_of_pauses(facts->client, facts->snapshot.pauses);
+    }
+}
+
+/* Return the gap of a relay that carries the mail in question past a pause; NULL: there is none.
+ * The route of a domain is part of the question already, but an MX host or a limit has none. */
+static const json_t *find_gap_of_relay(const struct findings *facts, const json_t *pause) {
+    const struct target *target = &facts->target;
+    const bool has_route = target->relay.server != NULL && !explain_asks_about_counter(facts);
+    if (has_route && !(target->is_relayed && target->relay.passes_domain)) {
+        return NULL;
+    }
+
+    find_gaps_once(facts);
+    const json_t *gap = stops_find_gap(pause, GAP_RELAY);
+    return gap != NULL && has_route && relays_name_is_domain(target->text) ? NULL : gap;
+}
+
 bool explain_write_verdict_paused(FILE *line, const struct findings *facts) {
+    const json_t *gap = NULL;
     bool is_paused = false;
     size_t i;
     const json_t *pause;
@@ -35,6 +56,11 @@ bool explain_write_verdict_paused(FILE *line, const struct findings *facts) {
     json_array_foreach(facts->snapshot.pauses, i, pause) {
         const struct pause_name name = pause_name_of_counter(field_text(pause, "counter"));
         if (!holds_mail_in_question(facts, &name)) {
+            continue;
+        }
+        const json_t *own_gap = name.kind == PAUSE_TO ? find_gap_of_relay(facts, pause) : NULL;
+        if (own_gap != NULL) {
+            gap = own_gap;
             continue;
         }
 
@@ -51,7 +77,11 @@ bool explain_write_verdict_paused(FILE *line, const struct findings *facts) {
     if (is_paused && facts->queue != NULL) {
         fprintf(line, "\n%" PRId64 " queued", field_number(facts->queue, "queued"));
     }
-    return is_paused;
+    if (!is_paused && gap != NULL) {
+        fprintf(line, "mail is NOT paused on this host" CAUSE "%s:\t%s", field_text(gap, "text"),
+                field_text(gap, "command"));
+    }
+    return is_paused || gap != NULL;
 }
 
 void explain_write_other_pauses(FILE *line, const struct findings *facts) {
@@ -63,7 +93,7 @@ void explain_write_other_pauses(FILE *line, const struct findings *facts) {
     const json_t *pause;
 
     if (!has_receiver) {
-        relays_set_gaps_of_pauses(facts->client, facts->snapshot.pauses);
+        find_gaps_once(facts);
     }
     json_array_foreach(facts->snapshot.pauses, i, pause) {
         const struct pause_name name = pause_name_of_counter(field_text(pause, "counter"));

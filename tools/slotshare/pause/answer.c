@@ -6,6 +6,7 @@
 
 #include "shm/monitor/health/host.h"
 #include "shm/monitor/suggested_command.h"
+#include "tools/slotshare/adapters.h"
 #include "tools/slotshare/commands.h"
 
 void answer_add_remark(json_t *list, const char *cause, json_t *command, const char *format, ...) {
@@ -35,15 +36,15 @@ json_t *answer_pause_command(const struct bridge_client *client, const char *opt
     return text_to_json_string(command);
 }
 
+const json_t *answer_adapter_of_way(const json_t *way) {
+    return adapter_named(field_text(way, "name"));
+}
+
 const char *answer_command_of_way(const json_t *way) {
-    if (field_equals(way, "name", WAY_POSTFIX)) {
-        return "postfix";
-    }
-    return field_equals(way, "name", WAY_EXIM) ? "exim" : NULL;
+    return json_string_value(json_object_get(answer_adapter_of_way(way), "command"));
 }
 
 /* Such a way shows under the name of whatever reports for it, such as slotshare-socket. */
 bool answer_is_way_of_library(const json_t *way) {
-    return answer_command_of_way(way) == NULL && !field_equals(way, "name", WAY_HARAKA) &&
-           !field_equals(way, "name", WAY_KUMOMTA) && !field_equals(way, "name", WAY_GATE);
+    return answer_adapter_of_way(way) == NULL;
 }

@@ -6,6 +6,8 @@
 
 #include "conf/base/name.h"
 #include "shm/monitor/snapshot.h"
+#include "shm/util/json_fields.h"
+#include "tools/slotshare/adapters.h"
 #include "tools/slotshare/routes.h"
 
 struct search {
@@ -16,10 +18,6 @@ struct search {
 /* @param name  can be NULL */
 static void compare_name(struct search *search, const char *name) {
     search->is_found |= name != NULL && strcasecmp(name, search->name) == 0;
-}
-
-static void compare_hop(const struct next_hop *hop, void *search) {
-    compare_name(search, hop->relay.name);
 }
 
 static void search_limits(struct search *search, const struct conf *conf) {
@@ -56,7 +54,10 @@ bool next_hop_is_known(const struct bridge_client *client, const struct conf *co
         search_limits(&search, conf);
     }
     search_counters(&search, client);
-    (void)routes_visit_next_hops(ROUTES_OF_POSTFIX, compare_hop, &search);
-    (void)routes_visit_next_hops(ROUTES_OF_EXIM, compare_hop, &search);
+    for (size_t i = 0; i < json_array_size(adapters_all()); i++) {
+        const char *server = field_text(json_array_get(adapters_all(), i), "name");
+        const json_t *hops = json_object_get(routes_survey(server), "next_hops");
+        search.is_found |= field_find_by_name(hops, name) != NULL;
+    }
     return search.is_found;
 }

@@ -4,11 +4,14 @@
 
 #include <stdlib.h>
 #include <string.h>
+#include <sysexits.h>
+#include <unistd.h>
 
 #include "conf/base/name.h"
 #include "shm/monitor/health/host.h"
 #include "shm/monitor/pauses.h"
 #include "tools/slotshare/commands.h"
+#include "tools/slotshare/mx_lookup.h"
 #include "tools/slotshare/pause/answer.h"
 #include "tools/slotshare/routes.h"
 #include "tools/slotshare/server_query.h"
@@ -58,178 +61,195 @@ static bool any_pause_holds(const struct receiver_pauses *pauses, const char *re
     return pauses->holds_all_mail;
 }
 
-static bool way_passes_domain(const json_t *way, const struct pause_target *target) {
-    return field_equals(way, "name", WAY_EXIM) && pause_target_has_kind(target, SUBJECT_DOMAIN);
+static bool way_passes_domain(const json_t *way) {
+    return field_is_true(answer_adapter_of_way(way), "passes_domain");
 }
 
-static void add_gap_of_relay(const struct bridge_client *client, const json_t *way,
-                             const char *relay, json_t *gaps) {
-    char name[SLOTSHARE_DOMAIN_MAX + 2];
+/* ---- a relay behind which limits still see the domain ---- */
 
+/* In a child. Print whether a name has MX records, or nothing if the DNS does not tell. */
+static int print_whether_domain(const void *name) {
+    struct mx_list mx = {0};
+    (void)dprintf(STDOUT_FILENO, "\n");
+    const int status = mx_look_up("slotshare", name, /* server = */ NULL, &mx);
+
+    if (status == EX_OK || status == EX_NOHOST) {
+        (void)dprintf(STDOUT_FILENO, "%s", status == EX_OK && !mx.implicit ? "true" : "false");
+    }
+    free(mx.host);
+    return status;
+}
+
+bool relays_name_is_domain(const char *name) {
+    const json_t *answer = server_query("the DNS", print_whether_domain, name);
+    return json_is_true(answer);
+}
+
+/* A typed name stands for a domain and for an MX host. Only an MX record shows that the operator
+ * means the domain. @return true or false; NULL: the DNS does not tell */
+static const json_t *ask_whether_hosts_are_domains(const struct pause_target *target) {
+    const json_t *answer = json_true();
+
+    for (uint32_t i = 0; i < target->entries.overrides && json_is_true(answer); i++) {
+        const struct pause_subject subject = pause_target_subject(target, i);
+        if (subject.kind == SUBJECT_HOST) {
+            answer = name_is_pattern(subject.name)
+                         ? json_false()
+                         : server_query("the DNS", print_whether_domain, subject.name);
+        }
+    }
+    return answer;
+}
+
+/* ---- the gaps ---- */
+
+/* Append the gap of a relay that takes a pause's mail, and that no pause holds. */
+static void add_gap_of_relay(const struct bridge_client *client, const json_t *way,
+                             const struct pause_target *target, const char *relay, json_t *gaps) {
+    const char *server = field_text(way, "name");
+    char name[SLOTSHARE_DOMAIN_MAX + 2];
     (void)snprintf(name, sizeof name, strchr(relay, '.') != NULL ? "%s" : "%s.", relay);
-    answer_add_remark(gaps, GAP_RELAY, answer_pause_command(client, "to", name),
-                      "%s sends this mail through %s. To pause all mail through that relay",
-                      field_text(way, "name"), relay);
+
+    if (!way_passes_domain(way) || !pause_target_has_kind(target, SUBJECT_DOMAIN)) {
+        answer_add_remark(gaps, GAP_RELAY, answer_pause_command(client, "to", name),
+                          "%s sends this mail through %s. To pause all mail through that relay",
+                          server, relay);
+        return;
+    }
+
+    const json_t *are_domains = ask_whether_hosts_are_domains(target);
+    if (!json_is_true(are_domains)) {
+        answer_add_remark(
+            gaps, are_domains != NULL ? GAP_RELAY : GAP_NO_ANSWER,
+            answer_pause_command(client, "to", name),
+            "%s sends through %s, so this holds the mail to a domain of that name, but "
+            "none for an MX host%s. To pause all mail through that relay",
+            server, relay, are_domains != NULL ? "" : ", and the DNS has not said which it is");
+    }
 }
 
 void relays_add_gap_of_member(const struct bridge_client *client, const json_t *way,
                               const struct pause_target *target, json_t *gaps) {
     const char *relay = field_text(way, "relay");
-    if (target->name.kind == PAUSE_TO && *relay != '\0' && !pause_target_covers(target, relay) &&
-        !way_passes_domain(way, target)) {
-        add_gap_of_relay(client, way, relay, gaps);
+    if (target->name.kind == PAUSE_TO && *relay != '\0' && !pause_target_covers(target, relay)) {
+        add_gap_of_relay(client, way, target, relay, gaps);
     }
 }
 
 /* ---- the question to a mail server ---- */
 
-/* Return a new array of the domains whose routes stand for a pause's mail. Nothing shows which
- * domains have a paused MX host, so those are taken to have the usual route. */
-static json_t *list_domains(const struct pause_target *target) {
-    json_t *domains = json_array();
+/* Return a new object whose keys are the domains whose routes stand for a pause's mail. Nothing
+ * shows which domains have a paused MX host, so those are taken to have the usual route. */
+static json_t *list_domains(const struct pause_target *target, const json_t *way) {
+    json_t *domains = json_object();
+    char name[sizeof "any" + SLOTSHARE_DOMAIN_MAX];
 
-    for (uint32_t i = 0; i < target->entries.overrides; i++) {
+    for (uint32_t i = 0; i < target->entries.overrides && !way_passes_domain(way); i++) {
         const struct pause_subject subject = pause_target_subject(target, i);
-        if (subject.kind != SUBJECT_DOMAIN) {
-            continue;
+        const bool is_pattern = name_is_pattern(subject.name);
+        if (subject.kind == SUBJECT_DOMAIN) {
+            (void)snprintf(name, sizeof name, "%s%s", is_pattern ? "any" : "",
+                           subject.name + (is_pattern ? strlen("*") : 0));
+            (void)json_object_set_new(domains, name, json_null());
         }
-        (void)json_array_append_new(domains, name_is_pattern(subject.name)
-                                                 ? json_sprintf("any%s", subject.name + strlen("*"))
-                                                 : json_string(subject.name));
     }
 
-    if (json_array_size(domains) == 0) {
-        (void)json_array_append_new(domains, json_string(UNLISTED_DOMAIN));
+    if (json_object_size(domains) == 0) {
+        (void)json_object_set_new(domains, UNLISTED_DOMAIN, json_null());
     }
     return domains;
 }
 
-/* Ask for the routes of the domains that are the keys of `relays`, and set each value to the name
- * of its relay, or to "". */
-static void ask_for_relays(enum route_server server, json_t *relays) {
-    const size_t count = json_object_size(relays);
-    const char **domains = calloc(count + 1, sizeof *domains);
-    struct relay *route = calloc(count + 1, sizeof *route);
-
-    if (count > 0 && domains != NULL && route != NULL) {
-        size_t i = 0;
-        const char *domain;
-        json_t *unused;
-        json_object_foreach(relays, domain, unused) {
-            domains[i++] = domain;
-        }
-
-        (void)routes_find(server, &(struct route_question){domains, count, .sender = ""}, route);
-        for (i = 0; i < count; i++) {
-            (void)json_object_set_new(relays, domains[i], text_to_json_string(route[i].name));
-        }
-    }
-
-    free(route);
-    free((void *)domains);
-}
-
-static void collect_relay(const struct next_hop *hop, void *names) {
-    if (!hop->is_direct) {
-        (void)json_object_set_new_nocheck(names, hop->relay.name, json_true());
-    }
-}
-
-/* What one mail server has answered. */
-struct server_routes {
-    enum route_server server;
-    json_t *relays;    /* as for ask_for_relays() */
-    json_t *next_hops; /* its keys are the relays of all routes; NULL: not asked yet */
-};
-
 /* A name that is the relay of some other mail is meant as that relay, and not as a domain. */
-static bool pause_names_relay(struct server_routes *routes, const struct pause_target *target) {
+static bool pause_names_relay(const json_t *way, const struct pause_target *target) {
+    size_t i;
+    const json_t *hop;
     if (!pause_target_has_kind(target, SUBJECT_DOMAIN)) {
         return false;
     }
-    if (routes->next_hops == NULL) {
-        routes->next_hops = json_object();
-        (void)routes_visit_next_hops(routes->server, collect_relay, routes->next_hops);
-    }
 
-    const char *name;
-    json_t *unused;
-    json_object_foreach(routes->next_hops, name, unused) {
-        if (pause_target_covers(target, name)) {
+    json_array_foreach(json_object_get(routes_survey(field_text(way, "name")), "next_hops"), i,
+                       hop) {
+        if (!field_is_true(hop, "is_direct") &&
+            pause_target_covers(target, field_text(hop, "name"))) {
             return true;
         }
     }
     return false;
 }
 
-/* Return the first relay that takes mail of this pause, and that no pause holds; "": none. */
-static const char *find_open_relay(const struct receiver_pauses *pauses,
-                                   const struct pause_target *target, const json_t *relays) {
-    json_t *domains = list_domains(target);
-    const char *found = "";
+/* Return the first relay of a route that no pause holds; NULL: there is none. */
+static const char *find_open_relay(const struct receiver_pauses *pauses, const json_t *route) {
+    size_t i;
+    const json_t *relay;
 
-    for (size_t i = 0; *found == '\0' && i < json_array_size(domains); i++) {
-        const char *relay = field_text(relays, json_string_value(json_array_get(domains, i)));
-        if (*relay != '\0' && !any_pause_holds(pauses, relay)) {
-            found = relay;
+    json_array_foreach(json_object_get(route, "relays"), i, relay) {
+        if (!any_pause_holds(pauses, field_text(relay, "name"))) {
+            return field_text(relay, "name");
+        }
+    }
+    return NULL;
+}
+
+/* @param routes  from routes_find() */
+static void judge_pause(const struct bridge_client *client, const json_t *way,
+                        const struct receiver_pauses *pauses, const struct receiver_pause *pause,
+                        const json_t *routes) {
+    json_t *domains = list_domains(&pause->target, way);
+    const char *relay = NULL;
+    const char *doubt = "";
+    const char *domain;
+    json_t *unused;
+
+    json_object_foreach(domains, domain, unused) {
+        const json_t *route = json_object_get(routes, domain);
+        if (relay == NULL) {
+            relay = find_open_relay(pauses, route);
+        }
+        if (*doubt == '\0') {
+            doubt = field_text(route, "doubt");
         }
     }
     json_decref(domains);
-    return found;
-}
 
-static void judge_pause(const struct bridge_client *client, const json_t *way,
-                        const struct receiver_pauses *pauses, const struct receiver_pause *pause,
-                        struct server_routes *routes) {
-    const char *relay = find_open_relay(pauses, &pause->target, routes->relays);
-
-    if (*relay != '\0' && !pause_names_relay(routes, &pause->target)) {
-        add_gap_of_relay(client, way, relay, pause->gaps);
-    } else if (server_query_has_given_up()) {
+    if (relay != NULL && !pause_names_relay(way, &pause->target)) {
+        add_gap_of_relay(client, way, &pause->target, relay, pause->gaps);
+    } else if (*doubt != '\0' && !pauses->holds_all_mail) {
         answer_add_remark(pause->gaps, GAP_NO_ANSWER, /* command = */ NULL,
-                          "%s has not said within %d s whether it sends this mail through a "
-                          "relay. If it does, the mail leaves",
-                          field_text(way, "name"), SERVER_QUERY_PATIENCE_S);
+                          "%s may send this mail through a relay, and then it leaves. That is "
+                          "unknown, because %s",
+                          field_text(way, "name"), doubt);
     }
-}
-
-/* @return false: this way is no mail server that can be asked, or it ignores pauses anyway */
-static bool find_server_of_way(const json_t *way, enum route_server *server) {
-    *server = field_equals(way, "name", WAY_EXIM) ? ROUTES_OF_EXIM : ROUTES_OF_POSTFIX;
-    return answer_command_of_way(way) != NULL;
 }
 
 static bool depends_on_route(const struct receiver_pause *pause, const json_t *way) {
-    return pause->gaps != NULL && !way_passes_domain(way, &pause->target);
+    return pause->gaps != NULL &&
+           (!way_passes_domain(way) || pause_target_has_kind(&pause->target, SUBJECT_HOST));
 }
 
-/* Append the gaps of one way to each pause that is asked about.
- * @param relays  as for ask_for_relays(); this adds the keys that it needs */
-static void add_gaps_of_way(const struct bridge_client *client, const json_t *way,
-                            const struct receiver_pauses *pauses, json_t *relays) {
-    struct server_routes routes = {.relays = relays};
-    if (!find_server_of_way(way, &routes.server)) {
-        return;
-    }
-
-    for (size_t i = 0; i < pauses->count; i++) {
-        json_t *domains = depends_on_route(&pauses->pause[i], way)
-                              ? list_domains(&pauses->pause[i].target)
-                              : NULL;
-        for (size_t k = 0; k < json_array_size(domains); k++) {
-            (void)json_object_set_new(relays, json_string_value(json_array_get(domains, k)),
-                                      json_null());
-        }
-        json_decref(domains);
-    }
-    ask_for_relays(routes.server, relays);
+/* Append the gaps of one way to each pause that is asked about, with one question to its adapter.
+ * @return a new object, from routes_find() */
+static json_t *add_gaps_of_way(const struct bridge_client *client, const json_t *way,
+                               const struct receiver_pauses *pauses) {
+    const char *server = field_text(way, "name");
+    json_t *routes = json_object();
 
     for (size_t i = 0; i < pauses->count; i++) {
         if (depends_on_route(&pauses->pause[i], way)) {
-            judge_pause(client, way, pauses, &pauses->pause[i], &routes);
+            (void)json_object_update_new(routes, list_domains(&pauses->pause[i].target, way));
         }
     }
-    json_decref(routes.next_hops);
+    if (json_object_size(routes) == 0 || !routes_can_be_asked(server)) {
+        return routes;
+    }
+
+    routes_find(server, routes);
+    for (size_t i = 0; i < pauses->count; i++) {
+        if (depends_on_route(&pauses->pause[i], way)) {
+            judge_pause(client, way, pauses, &pauses->pause[i], routes);
+        }
+    }
+    return routes;
 }
 
 /* ---- the answers ---- */
@@ -237,8 +257,7 @@ static void add_gaps_of_way(const struct bridge_client *client, const json_t *wa
 void relays_add_gaps(const struct bridge_client *client, slotshare *handle, json_t *way,
                      const struct pause_target *target, json_t *gaps) {
     struct receiver_pauses pauses;
-    enum route_server server;
-    if (handle == NULL || target->name.kind != PAUSE_TO || !find_server_of_way(way, &server)) {
+    if (handle == NULL || target->name.kind != PAUSE_TO) {
         return;
     }
 
@@ -249,14 +268,15 @@ void relays_add_gaps(const struct bridge_client *client, slotshare *handle, json
         }
     }
 
-    json_t *domains = list_domains(target);
-    const char *first = json_string_value(json_array_get(domains, 0));
-    json_t *relays = json_pack("{s:n}", first);
-    add_gaps_of_way(client, way, &pauses, relays);
-    (void)json_object_set_new(way, "relay", json_string(field_text(relays, first)));
+    json_t *routes = add_gaps_of_way(client, way, &pauses);
+    const json_t *relays =
+        json_object_get(json_object_iter_value(json_object_iter(routes)), "relays");
+    if (relays != NULL) {
+        (void)json_object_set_new(way, "relay",
+                                  json_string(field_text(json_array_get(relays, 0), "name")));
+    }
 
-    json_decref(relays);
-    json_decref(domains);
+    json_decref(routes);
     free_pauses(&pauses);
 }
 
@@ -271,9 +291,7 @@ static void add_gaps_of_host(const struct bridge_client *client, const struct sn
 
     json_t *ways = host_list_ways_of_sending(snapshot);
     for (size_t i = 0; i < json_array_size(ways); i++) {
-        json_t *relays = json_object();
-        add_gaps_of_way(client, json_array_get(ways, i), &pauses, relays);
-        json_decref(relays);
+        json_decref(add_gaps_of_way(client, json_array_get(ways, i), &pauses));
     }
 
     json_decref(ways);

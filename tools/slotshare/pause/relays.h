@@ -2,8 +2,8 @@
 #pragma once
 /**
  * Decide whether a relay of this host hides the receiver of a pause. Limits see only a relay's
- * name, except that Exim also passes the recipients' domain. So such mail leaves, unless some pause
- * holds the relay itself.
+ * name, except that some adapters also pass the recipients' domain. So such mail leaves, unless
+ * some pause holds the relay itself.
  */
 #include "tools/slotshare/pause/target.h"
 #include "tools/slotshare/stops.h"
@@ -23,3 +23,6 @@ void relays_print_pauses(const struct bridge_client *client, FILE *out);
 /** Append the gap that the "relay" in another member's way of sending causes, if any. */
 void relays_add_gap_of_member(const struct bridge_client *client, const json_t *way,
                               const struct pause_target *target, json_t *gaps);
+
+/** Return whether the DNS shows that a name is a domain, and so probably no MX host. */
+bool relays_name_is_domain(const char *name);

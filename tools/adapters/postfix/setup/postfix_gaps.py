@@ -11,6 +11,7 @@ from collections.abc import Iterator, Sequence
 import limit_gaps
 import mailserver
 import postfix_inward
+import postfix_routes
 from limit_gaps import Gap, Limits, Section, lists_binding
 from postfix_senders import Setup
 
@@ -50,7 +51,7 @@ def words_of_tables(setup: Setup) -> set[str] | None:
 
     values = [value for name, value in setup.parameters.items() if re.search(ROUTING, name)]
     found: set[str] = set()
-    for table in {word for value in values for word in postfix_inward.words(value) if ":" in word}:
+    for table in {word for value in values for word in postfix_routes.words(value) if ":" in word}:
         results = results_of_table(table)
         if results is None:
             return None
@@ -161,7 +162,7 @@ def rerouted_domains(limits: Limits, setup: Setup) -> Gap:
         return [f"{domain} goes to {hop}" for domain in section.domains
                 if domain in looked_up and (hop := next_hop(domain)) and not limit_gaps.lists_host(section.domains, hop)]
 
-    return Gap("Postfix counts mail under its next hop in transport_maps, so these domains select nothing",
+    return Gap("Postfix counts mail under its next hop, so these domains select nothing",
                "Write the next hop into domains", find, other_hosts_may_fill=True)
 
 

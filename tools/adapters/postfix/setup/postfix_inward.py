@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import re
 from collections.abc import Iterator
 
 import mailserver
+import postfix_routes
 import shared_accounts
+from postfix_routes import words
 from postfix_senders import Setup
 
 DOMAINS_MAX = 20  # each takes a lookup, and most have the same next hop
@@ -27,10 +30,6 @@ def smtp_host(setup: Setup, route: str, default: str) -> str:
     return host if is_smtp and not host.startswith(("127.", "::1", "localhost")) else ""
 
 
-def words(value: str) -> list[str]:
-    return re.findall(r"\w+:\{.*\}|[^\s,]+", value)
-
-
 def listed_domains(value: str) -> Iterator[str]:
     """A database cannot be listed, so it yields UNKNOWN."""
     for word in words(value):
@@ -41,12 +40,14 @@ def listed_domains(value: str) -> Iterator[str]:
             yield UNKNOWN if ":" in word else word
 
 
+@functools.cache
+def router_of(setup: Setup) -> postfix_routes.Router:
+    return postfix_routes.Router(functools.cache(setup.value_or_default), mailserver.Tables.query)
+
+
 def route_of(setup: Setup, domain: str, default: str) -> str:
-    for table in words(setup.value("transport_maps")) if domain != UNKNOWN else ():
-        status, route = mailserver.Tables.query("-q", domain, table)
-        if status == 0:
-            return route
-    return default
+    own = router_of(setup).own_entries([domain]) if domain != UNKNOWN else {}
+    return own[domain][1] if own else default
 
 
 def mail_stores(setup: Setup) -> set[str]:
