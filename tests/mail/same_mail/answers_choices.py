@@ -10,13 +10,13 @@ import functools
 import itertools
 import random
 
-ROUND = 36  # seeds 1 to 36 are the first round
+ROUND = 40  # seeds 1 to 40 are the first round
 
 OF_RECEIVERS = ("receiver", "MX host", "named limit")
 CHOICES = {
     "server": ("postfix", "exim-light"),
     "hosts": ("one", "three, asked at the one that has sent", "three, asked at another"),
-    "route": ("direct", "relay", "own route to a relay"),
+    "route": ("direct", "relay", "own route to a relay", "relay_transport"),
     "address": ("public", "private"),
     "kind": (*OF_RECEIVERS, "sender", "source address"),
     "counts": ("together", "apart"),
@@ -31,6 +31,8 @@ class Setup(collections.namedtuple("Setup", CHOICES)):
 
     @property
     def is_possible(self):
+        if self.route == "relay_transport" and (self.server != "postfix" or self.kind == "MX host"):
+            return False  # the MX host of a domain in relay_domains is this host
         if "connections" not in self.measure:
             return self.state != "full"
         return self.kind != "sender" and (self.measure, self.state) != ("connections", "used up")
@@ -58,12 +60,6 @@ class Setup(collections.namedtuple("Setup", CHOICES)):
         return self.state != "drained" and not self.is_counted
 
     @property
-    def pauses_a_domain_instead(self):
-        """`pause --to` an MX host also names the domain of that name, whose mail Exim does hold behind a relay. So the commands show
-        that pause as one that holds, and only its own answer has to tell of the relay."""
-        return self.state == "paused" and self.is_hidden and self.sees_domain
-
-    @property
     def holds_mail(self):
         return self.state != "room" and not self.is_hidden
 
@@ -79,6 +75,14 @@ def pairs_of(setup):
 
 POSSIBLE = [setup for setup in itertools.starmap(Setup, itertools.product(*CHOICES.values())) if setup.is_possible]
 ALL_PAIRS = set().union(*map(pairs_of, POSSIBLE))
+# The first seeds, for --short. They stay the same when a choice is added.
+FIRST = [Setup("exim-light", "one", "relay", "private", "receiver", "apart", "rate and connections", "used up"),
+         Setup("postfix", "one", "relay", "private", "named limit", "together", "connections", "overridden"),
+         Setup("postfix", "three, asked at another", "direct", "public", "receiver", "together", "connections", "full"),
+         Setup("exim-light", "three, asked at another", "direct", "private", "MX host", "apart", "rate", "room"),
+         Setup("postfix", "one", "own route to a relay", "private", "sender", "apart", "quota", "paused"),
+         Setup("exim-light", "one", "relay", "public", "MX host", "together", "quota", "paused"),
+         Setup("postfix", "one", "relay_transport", "public", "receiver", "together", "rate", "paused")]
 
 
 @functools.cache
@@ -86,7 +90,8 @@ def draw_round(number):
     """Should the set-ups miss a pair, the round is drawn again."""
     for attempt in itertools.count():
         candidates = random.Random(f"{number}.{attempt}").sample(POSSIBLE, len(POSSIBLE))
-        missing, setups = set(ALL_PAIRS), []
+        setups = list(FIRST) if number == 0 else []
+        missing = ALL_PAIRS.difference(*map(pairs_of, setups))
         while len(setups) < ROUND:
             setups.append(max(candidates, key=lambda setup, missing=missing: len(pairs_of(setup) & missing)))
             candidates.remove(setups[-1])

@@ -35,9 +35,7 @@ class Judge:
         self.waits = scene.try_mail(self.waits)
         if self.waits != self.setup.holds_mail:
             self.falsehoods = [f"{self.truth()}, " + (f"although `{stop.question}` exits {stop.status}" if stop else "against its limit")]
-        if self.setup.pauses_a_domain_instead:
-            self.falsehoods += [f"`{stop.question}` does not name the relay"] * (RELAY not in stop.text)
-        elif self.setup.state == "paused" and (stop.status == 0) != self.waits:
+        if self.setup.state == "paused" and (stop.status == 0) != self.waits:
             self.falsehoods.append(f"{self.truth()}, but `{stop.question}` exits {stop.status}")
 
         self.ask_to_explain()
@@ -102,7 +100,7 @@ class Judge:
     def questions(self):
         """By its name, with all that is known of it, and for a sender in the manual's way."""
         names = [self.scene.name(), self.all_names(), *[f"--sender {SENDER}"] * (self.setup.kind == "sender")]
-        return [f"slotshare explain {name}" for name in ([DOMAIN, *names[1:]] if self.setup.pauses_a_domain_instead else names)]
+        return [f"slotshare explain {name}" for name in names]
 
     def all_names(self):
         return f"--sender {SENDER} --address {self.scene.address} {DOMAIN}"
@@ -131,7 +129,7 @@ class Judge:
     def status_is_true(self):
         """Its table has the mail that is queued under a limit, and it announces a pause if that holds the mail."""
         text = self.ask("slotshare status").text
-        if not self.waits and not self.setup.pauses_a_domain_instead and (shout := reading.SHOUTS.search(text)):
+        if not self.waits and (shout := reading.SHOUTS.search(text)):
             yield f"{self.truth()}, but `slotshare status` says: {reading.first_line(text[shout.start():])}"
         if self.waits and self.setup.state == "paused" and not reading.says_waits(reading.first_line(text)):
             yield f"the mail is paused, but `slotshare status` begins with: {reading.first_line(text)}"

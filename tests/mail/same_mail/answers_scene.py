@@ -76,6 +76,8 @@ class Scene(Stage):
     def settings_of_postfix(self):
         next_hop = f"[{RELAY}]" if self.setup.route == "own route to a relay" else ""
         settings = {"initial_destination_concurrency": 20, **({"default_transport": f"smtp:{next_hop}"} if next_hop else {})}
+        if self.setup.route == "relay_transport":
+            settings |= {"relay_domains": DOMAIN, "relay_transport": f"relay:[{RELAY}]"}
         if self.counts_by_address():
             settings |= {"services": ["aside unix - - y - - smtp -o smtp_bind_address={net}.7"],
                          "sender_dependent_default_transport_maps": table({BYSTANDER: f"aside:{next_hop}"})}

@@ -20,7 +20,8 @@ class Choices(unittest.TestCase):
         pairs = {pair for one, other in itertools.combinations(choices, 2) for pair in itertools.product(one, other)}
         self.assertEqual({(one[1], other[1]) for one, other in pairs - answers_choices.ALL_PAIRS},
                          {("sender", "connections"), ("sender", "rate and connections"), ("sender", "full"),
-                          ("connections", "used up"), ("rate", "full"), ("quota", "full")})
+                          ("connections", "used up"), ("rate", "full"), ("quota", "full"),
+                          ("exim-light", "relay_transport"), ("relay_transport", "MX host")})
 
 
 class Reading(unittest.TestCase):
