@@ -149,13 +149,17 @@ static void add_stopped_server(const struct snapshot *snapshot, const char *name
     problem_add(out, &facts, "%s does not run", name);
 }
 
+static bool is_witness(const struct snapshot *snapshot) {
+    const json_t *self = status_file_find_node(snapshot->status_file, snapshot->segment.stat.node);
+    return field_equals(self, "role", "witness");
+}
+
 /* The search for connections without a slot misses short ones, so a host that should send under the
  * limits and never does is suspect. On any other host, the mail server may be behind the gate, or
  * only send the mail of cron. A program such as `slotshare run` leaves only its count behind. */
 static bool should_use_limits_but_does_not(const struct snapshot *snapshot) {
     const struct slotshare_segment_stat *stat = &snapshot->segment.stat;
-    const json_t *self = status_file_find_node(snapshot->status_file, stat->node);
-    if (!stat->bridge_alive || field_equals(self, "role", "witness")) {
+    if (!stat->bridge_alive || is_witness(snapshot)) {
         return false;
     }
 
@@ -410,8 +414,14 @@ static bool stopped_postfix_will_have_shim(void) {
            (host_has_systemd() && exists("/etc/systemd/system/postfix.service.d/slotshare.conf"));
 }
 
-/* A stopped Postfix that is not on may never be meant to run. */
-static void add_postfix_way(json_t *ways) {
+/* Return whether a server that is not on is a way of sending. A stopped one may never be meant to
+ * run, if something else sends the host's mail. Otherwise, its queue leaves at its next start. */
+static bool may_send_without_slotshare(const char *process, bool has_other_way) {
+    return can_see_all_processes() &&
+           (!has_other_way || !host_lacks_process(process, ANY_ARGUMENT));
+}
+
+static void add_postfix_way(json_t *ways, bool has_other_way) {
     static const char config[] = "/etc/postfix/main.cf";
     const bool runs = !host_lacks_process("master", ANY_ARGUMENT);
     const bool is_local_only = count_lines(config, "default_transport*=*error*") > 0;
@@ -419,22 +429,33 @@ static void add_postfix_way(json_t *ways) {
     const bool is_on = postfix_is_on();
     const bool obeys =
         is_on && (runs ? running_postfix_has_shim() : stopped_postfix_will_have_shim());
-    if (is_on || (runs && !is_local_only && can_see_all_processes())) {
+    if (is_on || (!is_local_only && may_send_without_slotshare("master", has_other_way))) {
         add_way(ways, WAY_POSTFIX, obeys, read_relay(config, "relayhost"));
     }
 }
 
-static void add_exim_way(json_t *ways, const char *config) {
+static void add_exim_way(json_t *ways, const char *config, bool has_other_way) {
     const int transports = count_smtp_transports(config);
     const int limited = count_limited_transports(config, transports);
     const bool obeys = limited > 0 && limited >= transports;
 
     const bool is_local_only = count_lines(config, "DCconfig_local=*") > 0;
-    if (obeys ||
-        (!is_local_only && can_see_all_processes() && !host_lacks_process("exim*", ANY_ARGUMENT))) {
+    if (obeys || (!is_local_only && may_send_without_slotshare("exim*", has_other_way))) {
         const bool relays = count_lines(config, "DCconfig_smarthost=*") > 0 ||
                             count_lines(config, "DCconfig_satellite=*") > 0;
         add_way(ways, WAY_EXIM, obeys, relays ? read_relay(config, "DCsmarthost") : NULL);
+    }
+}
+
+static void add_installed_servers(json_t *ways, bool has_other_way) {
+    const char *program;
+    const char *exim_config = find_exim(&program);
+
+    if (exists("/usr/sbin/postfix")) {
+        add_postfix_way(ways, has_other_way);
+    }
+    if (exim_config != NULL) {
+        add_exim_way(ways, exim_config, has_other_way);
     }
 }
 
@@ -442,13 +463,10 @@ json_t *host_list_ways_of_sending(const struct snapshot *snapshot) {
     json_t *ways = json_array();
 
     if (is_in_usual_directory(snapshot->segment.stat.path)) {
-        const char *program;
-        const char *exim_config = find_exim(&program);
-        if (exists("/usr/sbin/postfix")) {
-            add_postfix_way(ways);
-        }
-        if (exim_config != NULL) {
-            add_exim_way(ways, exim_config);
+        add_installed_servers(ways, /* has_other_way = */ true);
+        if (json_array_size(ways) == 0 && snapshot->reports.count == 0 &&
+            snapshot->gate.state != GATE_RUNS && !is_witness(snapshot)) {
+            add_installed_servers(ways, /* has_other_way = */ false);
         }
     }
 

@@ -8,8 +8,9 @@ import subprocess
 import unittest
 
 from kit import namespaces
+from kit.holder_report import reporting
 from kit.members import start_bridge
-from kit.support import SLOTSHARE, Case, eventually
+from kit.support import FULL, SLOTSHARE, Case, eventually
 
 MEMBERS = "[cluster]\ntls = off\nmember mta1 = tcp://127.0.0.1:7001\nwitness w = tcp://127.0.0.1:7002\n"
 USUAL = "/run/slotshare"  # only a segment there belongs to the mail servers of the host
@@ -44,6 +45,17 @@ class Forgotten(Case):
         self.assertIn("not turned on for Exim", self.call(SLOTSHARE, "explain", "--host", "mx.example")[1])
         self.assertEqual(self.call(SLOTSHARE, "run", "--host", "mx.example", "--wait", "120", "true")[0], 0)
         self.assertEqual(self.forgotten(), set())
+
+    def test_a_pause_does_not_hold_a_stopped_server_that_alone_sends_the_mail(self):
+        os.mkdir(USUAL, 0o700)
+        self.addCleanup(shutil.rmtree, USUAL)
+        self.environment["SLOTSHARE_DIR"] = USUAL
+        self.make_segment()
+        status, text, _ = self.call(SLOTSHARE, "pause", "--all-mail", "--json")
+        self.assertEqual((status, json.loads(text)["hosts"][0]["ways"]),
+                         (FULL, [{"name": "Postfix", "obeys": False}, {"name": "Exim", "obeys": False}]))
+        with reporting(f"{USUAL}/slotshare", server="Haraka"):
+            self.assertEqual(self.call(SLOTSHARE, "pause", "--all-mail")[0], 0)
 
     def test_never_a_witness(self):
         self.begin("w")
