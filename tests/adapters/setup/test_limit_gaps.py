@@ -313,7 +313,22 @@ class MailboxDomains(GapCase):
         for text in '[host "Gmail.com"]\nconnections = 2\n', limit("hosts = mx.example gmail.com", "connections = 2"):
             status, output = self.check(text)
             self.assertEqual((status, output.count("misses the mail to gmail.com")), (1, 1))
-            self.assertEqual(self.check(text, is_check=False)[0], 0)
+            self.assertEqual(self.check(text, is_check=False), (0, ""))
+
+    def test_on_has_the_verdict_of_check(self):
+        command = importlib.machinery.SourceFileLoader("postfix_command", f"{SLOTSHARE}-postfix").load_module()
+        healthy = {"is_outdated": False, "our_environment": ["LD_PRELOAD=x"], "all_problems": [], "each_postfix": [], "set_up": False,
+                   "is_turned_on": True, "unit_of": "", "hidden_logins": ["a filter hides logins"], "load_limits": None,
+                   "run_before_start": None, "advise": None}
+        self.enterContext(unittest.mock.patch.multiple(command, **{name: unittest.mock.Mock(return_value=value)
+                                                                   for name, value in healthy.items()}))
+        self.enterContext(unittest.mock.patch.multiple(mailserver, has_systemd=lambda: True, start_bridge=lambda _: None,
+                                                       limits_behind_relay=lambda _: ["a relay defeats a limit"],
+                                                       CONFIGS=[self.config(limit("count_per = sender"))]))
+        with contextlib.redirect_stdout(io.StringIO()) as output, contextlib.redirect_stderr(io.StringIO()) as errors:
+            self.assertEqual(command.turn_on(""), 0)
+        self.assertEqual(output.getvalue(), "")
+        self.assertIn("warning: a relay defeats a limit\nwarning: a filter hides logins\n", errors.getvalue())
 
     def test_names_that_can_match_pass(self):
         for text in (limit("domains = gmail.com"), limit("hosts = shop.com"), limit("hosts = outlook.com *.outlook.com"),

@@ -131,7 +131,7 @@ def as_root(*commands: str) -> str:
 
 def report(server: str, problems: list[str], is_check: bool = True) -> int:
     """Print the result of a check. At the end of 'on', problems are warnings, because the changes are made."""
-    if is_check and (config := usual_config()):
+    if config := usual_config():
         status, listing = call("slotshare", "__sections", config)
         problems = [*problems, *(mailbox_domains.problems(listing) if status == 0 else ())]
     if is_check or not problems:
