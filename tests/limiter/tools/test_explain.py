@@ -429,6 +429,16 @@ class Named(Case):
         self.assertEqual(self.ask("half.example"), "half.example: no limit applies; "
                                                    "no slot for 1 of 2 MX hosts")
 
+    @route_programs.needs_adapters
+    def test_with_kumomta_one_full_host_holds_the_site(self):
+        self.server = serve_dns({"mx": {**self.TABLE["mx"], "site.example": ["open.example", "a.yahoodns.example"]}}, self.addCleanup)
+        for _ in range(2):
+            self.hold("--host", "a.yahoodns.example")
+        self.assertNotIn("WAITS", self.ask("site.example"))
+        with reporting(self.path("slotshare"), server="KumoMTA"):
+            self.assertIn('mail WAITS: [limit "yahoo"] is full', self.ask("site.example"))
+            self.assertNotIn("WAITS", self.ask("half.example"), "a closed host is skipped")
+
     def test_a_backup_host_gets_no_mail(self):
         self.assertIn('mail WAITS: [host "closed.example"] is closed', self.ask("backup.example"))
 

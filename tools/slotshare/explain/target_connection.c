@@ -21,6 +21,8 @@
 #include "conf/overrides/pause_name.h"
 #include "shm/monitor/health/list.h"
 #include "shm/monitor/mail/limits.h"
+#include "shm/util/json_fields.h"
+#include "tools/slotshare/adapters.h"
 #include "tools/slotshare/explain/target_counter.h"
 #include "tools/slotshare/explain/waiting.h"
 
@@ -132,16 +134,34 @@ static bool is_better_host(int64_t urgency, int64_t chosen_urgency) {
            (chosen_urgency >= URGENCY_REFUSED || urgency > chosen_urgency);
 }
 
+static bool is_closed(const struct slotshare_explanation *why) {
+    for (uint32_t i = 0; i < why->count; i++) {
+        if (why->counter[i].limit == 0 && !why->counter[i].would_admit) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Return whether the one mail server of this host counts a connection for all MX hosts of a domain
+ * that are not closed. Then any that is full holds the mail. */
+static bool server_counts_all_hosts(const struct snapshot *snapshot) {
+    return snapshot != NULL && snapshot->reports.count == 1 &&
+           field_is_true(adapter_named(snapshot->reports.report[0]->server), "counts_all_hosts");
+}
+
 /* Choose the MX host for one binding. If that connection is more urgent than *highest, make it
  * the target, and update *highest. Only hosts of the best preference are chosen, because the
  * adapters do not use a backup host merely because those are full.
  * @return a result of the library */
-static int try_mx_hosts_of_binding(const struct limits *limits, const char *binding,
+static int try_mx_hosts_of_binding(const struct search *search, const char *binding,
                                    struct target *out, int64_t *highest) {
+    const struct limits *limits = search->limits;
     const size_t mx_hosts = out->mx.count;
     const size_t tries = mx_hosts > 0 ? mx_hosts : 1; /* without a list, try out->host */
     size_t full_hosts = 0;
     size_t chosen_host = 0;
+    bool holds_all_mail = false; /* the chosen host does */
     int64_t chosen_urgency = URGENCY_NO_CANDIDATE;
 
     for (size_t i = 0; i < tries; i++) {
@@ -158,7 +178,11 @@ static int try_mx_hosts_of_binding(const struct limits *limits, const char *bind
             full_hosts++;
         }
         const bool is_backup = i > 0 && out->mx.host[i].preference != out->mx.host[0].preference;
-        if (!is_backup && is_better_host(urgency, chosen_urgency)) {
+        const bool is_obstacle = urgency >= URGENCY_REFUSED && !is_closed(&why) &&
+                                 server_counts_all_hosts(search->snapshot);
+        if (!holds_all_mail &&
+            (is_obstacle || (!is_backup && is_better_host(urgency, chosen_urgency)))) {
+            holds_all_mail = is_obstacle;
             chosen_urgency = urgency;
             chosen_host = i;
         }
@@ -198,7 +222,7 @@ int target_choose_connection(const struct search *search, struct target *out) {
         char identity[SLOTSHARE_BINDING_MAX + 1];
         if (result == SLOTSHARE_OK &&
             slotshare_with_sender(identity, binding, from.sender) == SLOTSHARE_OK) {
-            result = try_mx_hosts_of_binding(limits, identity, out, &highest);
+            result = try_mx_hosts_of_binding(search, identity, out, &highest);
         }
     }
     json_decref(bindings);
