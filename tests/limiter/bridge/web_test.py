@@ -208,7 +208,7 @@ class Web(unittest.TestCase):
             self.hold(3)
         with open(log, encoding="utf-8") as text:
             self.assertIn(f'event=http_not_served reason="http = http://127.0.0.1:{self.port}: '
-                          'cannot serve there: Address in use"', text.read())
+                          'cannot serve there: Address already in use"', text.read())
         wait_for("the page", self.answers)
         self.assertIn("slotshare_counter_in_use", self.get("/metrics")[2])
         bridge.terminate()
