@@ -65,19 +65,17 @@ function showEvents({events}) {
 /* Show what is particular to a view. Return its first sentence. */
 function showSubject(facts) {
   const {kind, name, status, senders: answer} = facts;
-  const isMeant = sender => kind === "sender" || sender.seen || sender.pauses.some(({pause}) => pause !== "--all-mail");
+  const isMeant = sender => kind === "sender" || sender.known;
   const senders = kind === "overview" ? [] : answer.senders.filter(isMeant);
-  /* A sender's name can look like a domain. It is taken for both only if a limit of that domain holds mail. */
-  const isDomain = kind === "find" && status.domain && (senders.length === 0 || !["unknown", "may wait"].includes(status.verdict.mail));
+  const isDomain = kind === "find" && isFoundDomain(status, senders.length > 0);
   const hasLimits = kind === "counter" || isDomain;
   show("sender", kind !== "overview" && senderView({...answer, senders}));
-  show("limits", hasLimits && limitCards(status));
+  show("limits", hasLimits ? limitCards(status) : kind === "find" && offerOfDomain(status));
   showMail(facts, hasLimits ? ["applies", "matches", "may apply"] : kind === "sender" ? [] : ["matches"]);
 
   if (kind === "overview") return headlineOf(status);
   if (hasLimits) return verdictOf(status, name);
-  const receivers = counted(status.rows.filter(row => row.role === "matches").length, "receiver");
-  return senders.map(senderHeadline).join("; ") || `“${name}”: ${counted(answer.matches?.length ?? 0, "sender")} and ${receivers} found`;
+  return senders.map(senderHeadline).join("; ") || foundHeadline(name, status, answer);
 }
 
 /* Show a view. Return its first sentence, and the level of that. */

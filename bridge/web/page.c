@@ -17,6 +17,7 @@
 #include "shm/monitor/mail/table.h"
 #include "shm/monitor/pauses.h"
 #include "shm/monitor/receiver_limits.h"
+#include "shm/monitor/receiver_search.h"
 #include "shm/monitor/sentence.h"
 #include "shm/monitor/suggested_command.h"
 #include "shm/util/json_fields.h"
@@ -38,7 +39,7 @@ struct page {
     const struct snapshot *snapshot; /* only in page_begin() */
     bool is_overview;
     size_t matches, candidates;
-    char find[SLOTSHARE_COUNTER_MAX + 1];
+    struct receiver_search *search; /* NULL: the view is no search */
 };
 
 static void set(json_t *object, const char *key, json_t *value) {
@@ -103,7 +104,7 @@ static bool place_counter(struct page *page, const char *counter, bool is_in_use
     mail_table_row_name(counter, name);
     const bool is_new = json_object_get(page->known, name) == NULL;
     const bool matches =
-        is_of_receiver && *page->find != '\0' && strcasestr(name, page->find) != NULL;
+        is_of_receiver && page->search != NULL && receiver_search_finds(page->search, name);
     const bool may_apply =
         is_of_receiver && is_in_use && page->of_hosts != NULL &&
         (json_object_get(page->of_hosts, name) != NULL || strstr(name, "host:") != NULL);
@@ -156,16 +157,14 @@ static void visit_counter_of_member(const char *counter, int in_use, void *arg) 
 }
 
 static void add_rows_of_question(struct page *page, const char *counter) {
-    json_t *found = receiver_counters_json(page->snapshot->handle, *counter ? counter : page->find);
-    char text[2 * SLOTSHARE_COUNTER_MAX];
+    json_t *found =
+        receiver_counters_json(page->snapshot->handle,
+                               page->search != NULL ? receiver_search_name(page->search) : counter);
     size_t i;
     json_t *name;
 
     if (*counter != '\0') {
         add_row(page, counter, APPLIES);
-    } else {
-        (void)snprintf(text, sizeof text, "limit:%s", page->find); /* also if it is unused */
-        add_row(page, text, MATCHES);
     }
     json_array_foreach(json_object_get(found, "counters"), i, name) {
         add_row(page, json_string_value(name), APPLIES);
@@ -175,6 +174,18 @@ static void add_rows_of_question(struct page *page, const char *counter) {
         page->of_hosts = rows_that_list_hosts_json(page->snapshot->handle);
     }
     json_decref(found);
+}
+
+/* A search also finds the sections that have counted nothing. */
+static void add_rows_of_sections(struct page *page) {
+    json_t *rows = receiver_search_sections_json(page->search);
+    size_t i;
+    json_t *row;
+
+    json_array_foreach(rows, i, row) {
+        (void)place_counter(page, json_string_value(row), /* is_in_use = */ false);
+    }
+    json_decref(rows);
 }
 
 /* Add the rows for which mail is reported or waits, or that have an override. */
@@ -279,10 +290,15 @@ struct page *page_begin(const struct snapshot *snapshot, const json_t *noted, js
                           .programs = json_object(),
                           .snapshot = snapshot,
                           .is_overview = *counter == '\0' && *find == '\0'};
-    (void)snprintf(page->find, sizeof page->find, "%s", *counter == '\0' ? find : "");
+    if (*counter == '\0' && *find != '\0') {
+        page->search = receiver_search_begin(snapshot->handle, find);
+    }
 
     if (!page->is_overview) {
         add_rows_of_question(page, counter);
+    }
+    if (page->search != NULL) {
+        add_rows_of_sections(page);
     }
     add_rows_with_mail(page);
     add_holds(page);
@@ -467,6 +483,8 @@ json_t *page_finish(struct page *page, const struct segment_reader *segment,
     add_explain_command(page, segment);
 
     set(page->out, "verdict", verdict_json(page));
+    set(page->out, "knows_domain",
+        json_boolean(page->search != NULL && receiver_search_knows_name(page->search)));
     set(page->out, "finds_more", json_boolean(page->matches > FOUND_MAX));
     (void)json_object_set(page->out, "rows", page->rows);
     (void)json_object_set(page->out, "holds", page->holds);
@@ -480,6 +498,7 @@ void page_free(struct page *page) {
         for (size_t i = 0; i < sizeof owned / sizeof(json_t *); i++) {
             json_decref(owned[i]);
         }
+        receiver_search_free(page->search);
         free(page);
     }
 }

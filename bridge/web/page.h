@@ -21,7 +21,7 @@ void page_note_counter(const struct slotshare_counter_stat *stat, void *noted);
  * @param noted    the array of page_note_counter(), from the reading of this snapshot
  * @param status   as /status.json; the page becomes the only owner of all its parts
  * @param counter  a row or counter to open
- * @param find     a domain, or a part of a receiver's name
+ * @param find     the text of a search (receiver_search.h)
  * @return NULL: out of memory
  */
 struct page *page_begin(const struct snapshot *snapshot, const json_t *noted, json_t *status,

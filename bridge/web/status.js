@@ -24,7 +24,7 @@ async function gather({kind, name}) {
   const optional = (path, query, list) => get(path, query).catch(error => ({[list]: [], error: `Unknown: ${error.message}`}));
   const [changes, today, senders] = await Promise.all([
     optional("changes.json", name ? {} : {since: startOfDay(-1)}, "changes"), optional("history.json", {hours}, "counters"),
-    kind === "counter" ? {senders: []} : optional("senders.json", {name}, "senders")]);
+    kind === "counter" ? {senders: []} : optional("senders.json", kind === "find" ? {name, search: 1} : {name}, "senders")]);
   return {kind, name, status, changes, today, senders};
 }
 

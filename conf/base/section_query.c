@@ -16,9 +16,11 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "base/macros.h"
 #include "conf/base/array.h"
 #include "conf/base/local_user.h"
 #include "conf/base/name.h"
+#include "conf/base/spelling.h"
 
 /* Return the parts that a section names. [global] counts each domain. */
 uint8_t section_default_count_per(enum slotshare_scope scope) {
@@ -146,6 +148,23 @@ uint32_t section_sort_unique_selectors(struct conf_selector *list, uint32_t coun
     return kept;
 }
 
+/* Return whether a selector matches a sender only as a look-alike (spelling.h). */
+static bool matches_look_alike(const struct conf *conf, const struct conf_limit *limit,
+                               const struct conf_selector *found, const char *sender) {
+    enum domain_fit best = DOMAIN_UNRELATED;
+    if (!spelling_has_look_alikes(found->name)) {
+        return false;
+    }
+
+    for (uint32_t i = limit->selector; i < limit->selector + limit->selectors; i++) {
+        if (conf->selector[i].part == found->part) {
+            const enum domain_fit fit = spelling_compare_domain(sender, conf->selector[i].name);
+            best = MAX(best, fit);
+        }
+    }
+    return best == DOMAIN_LOOK_ALIKE;
+}
+
 bool section_lists_name(const struct conf *conf, const struct conf_limit *limit, uint8_t part,
                         const char *name) {
     const struct conf_selector *selector = &conf->selector[limit->selector];
@@ -166,7 +185,7 @@ bool section_lists_name(const struct conf *conf, const struct conf_limit *limit,
     do {
         const struct conf_selector *found =
             bsearch(&key, selector, limit->selectors, sizeof key, section_compare_selectors);
-        if (found != NULL) {
+        if (found != NULL && !matches_look_alike(conf, limit, found, name)) {
             return true;
         }
     } while (part != CONF_PART_BINDING && name_widen_to_parent_wildcard(key.name));
@@ -186,20 +205,6 @@ const char *section_name(const struct conf_limit *limit, int part) {
         return names.binding;
     }
     return part == PART_DOMAIN ? names.domain : names.host;
-}
-
-/* Return whether the name or pattern of a scope is this name, or matches it. */
-static bool pattern_covers_name(const char *pattern, const char *name) {
-    if (strcmp(pattern, name) == 0) {
-        return true;
-    }
-    if (!name_is_pattern(pattern)) {
-        return false;
-    }
-
-    const size_t length = strlen(name);
-    const size_t ending_length = strlen(pattern) - 1;
-    return length > ending_length && strcmp(name + length - ending_length, pattern + 1) == 0;
 }
 
 /* Without a list of names, a section covers all but its exceptions. */
@@ -225,7 +230,7 @@ bool section_matches_name(const struct conf *conf, const struct conf_limit *limi
         return !needs_name;
     }
 
-    return *name_in_header != '\0' ? pattern_covers_name(name_in_header, name)
+    return *name_in_header != '\0' ? name_pattern_covers(name_in_header, name)
                                    : lists_cover_name(conf, limit, &listed, needs_name, name);
 }
 

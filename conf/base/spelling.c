@@ -1,10 +1,11 @@
 /* SPDX-License-Identifier: MIT */
-/* Respell the domain of a sender: see spelling.h. */
+/* Respell a sender: see spelling.h. */
 #include "conf/base/spelling.h"
 
 #include <idn2.h>
 #include <string.h>
 
+#include "conf/base/local_user.h"
 #include "conf/base/name.h"
 #include "conf/base/sender.h"
 
@@ -47,8 +48,8 @@ static void convert_to_unicode(char domain[SLOTSHARE_DOMAIN_MAX + 1]) {
     idn2_free(unicode);
 }
 
-const char *spelling_of_sender(const char *sender, enum spelling spelling,
-                               char buffer[SPELLING_BYTES]) {
+static const char *respell_domain(const char *sender, enum spelling spelling,
+                                  char buffer[SPELLING_BYTES]) {
     const char *given = find_domain(sender);
     if (spelling == SPELLING_AS_GIVEN || given == NULL ||
         strlen(sender) >= SPELLING_BYTES - SLOTSHARE_DOMAIN_MAX) {
@@ -69,43 +70,7 @@ const char *spelling_of_sender(const char *sender, enum spelling spelling,
     return strcmp(buffer, sender) != 0 ? buffer : sender;
 }
 
-bool spelling_is_at_other_domain(const char *sender, const char *pattern) {
-    char listed[SLOTSHARE_SENDER_MAX + 1];
-    char original[SLOTSHARE_SENDER_MAX + 1];
-    char name[SLOTSHARE_SENDER_MAX + 1];
-
-    if (is_ascii(pattern) || !name_is_sender_pattern(pattern) ||
-        name_normalize_listed_sender(pattern, listed) <= 0) {
-        return false;
-    }
-
-    /* Guess what the sender was: remove the hash, and put the pattern's bytes back. */
-    const char *at = strrchr(sender, '@');
-    const bool may_be_cut = strlen(sender) >= SLOTSHARE_SENDER_MAX;
-    if (may_be_cut || at == NULL || at - sender < SENDER_HASH_BYTES ||
-        at[-SENDER_HASH_BYTES] != '~') {
-        return false;
-    }
-    char *domain = mempcpy(original, sender, (size_t)(at - sender) - SENDER_HASH_BYTES);
-    (void)stpcpy(domain, at);
-
-    char *place = strstr(domain, listed + 1);
-    if (place == NULL) {
-        return false;
-    }
-    memcpy(place, pattern + 1, strlen(listed + 1));
-
-    sender_normalize(original, name);
-    return strchr(original, '_') == NULL && strcmp(name, sender) != 0;
-}
-
-bool spelling_is_spared_by_pause(const char *sender, const char *value) {
-    char buffer[SPELLING_BYTES];
-    return strchr(sender, '_') != NULL &&
-           spelling_is_at_other_domain(sender, spelling_of_sender(value, SPELLING_UNICODE, buffer));
-}
-
-const char *spelling_with_escapes(const char *sender, char buffer[SPELLING_BYTES]) {
+static const char *add_escapes(const char *sender, char buffer[SPELLING_BYTES]) {
     enum { ESCAPE_LENGTH = sizeof "\\303" - 1 };
     if (is_ascii(sender) || strlen(sender) >= SPELLING_BYTES / ESCAPE_LENGTH) {
         return sender;
@@ -122,4 +87,72 @@ const char *spelling_with_escapes(const char *sender, char buffer[SPELLING_BYTES
     }
     *end = '\0';
     return buffer;
+}
+
+const char *spelling_of_sender(const char *sender, enum spelling spelling,
+                               char buffer[SPELLING_BYTES]) {
+    if (spelling < SPELLING_ESCAPED) {
+        return respell_domain(sender, spelling, buffer);
+    }
+
+    char unicode[SPELLING_BYTES];
+    const char *plain =
+        spelling == SPELLING_ESCAPED ? sender : respell_domain(sender, SPELLING_UNICODE, unicode);
+    return add_escapes(plain, buffer) == buffer ? buffer : sender;
+}
+
+bool spelling_is_international(const char *sender) {
+    char buffer[SPELLING_BYTES];
+    const char *domain = find_domain(sender);
+
+    if (domain == NULL || (is_ascii(domain) && strcasestr(domain, A_LABEL_PREFIX) == NULL)) {
+        return false;
+    }
+    return !is_ascii(find_domain(respell_domain(sender, SPELLING_UNICODE, buffer)));
+}
+
+bool spelling_has_look_alikes(const char *listed) {
+    return name_is_sender_pattern(listed) && strchr(listed, '_') != NULL;
+}
+
+/* Guess what the sender was: remove the hash, and put the pattern's bytes back. Return whether the
+ * hash proves that wrong. */
+static bool hash_is_of_other_domain(const char *sender, const char *unicode, const char *listed) {
+    char original[SLOTSHARE_SENDER_MAX + 1];
+    char name[SLOTSHARE_SENDER_MAX + 1];
+    const char *at = strrchr(sender, '@');
+    const bool may_be_cut = strlen(sender) >= SLOTSHARE_SENDER_MAX;
+
+    if (may_be_cut || at == NULL || at - sender < SENDER_HASH_BYTES ||
+        at[-SENDER_HASH_BYTES] != '~') {
+        return false;
+    }
+    char *domain = mempcpy(original, sender, (size_t)(at - sender) - SENDER_HASH_BYTES);
+    char *end = stpcpy(domain, at);
+
+    const size_t length = strlen(listed + 1);
+    if (length > (size_t)(end - domain)) {
+        return false;
+    }
+    memcpy(end - length, unicode + 1, length);
+
+    sender_normalize(original, name);
+    return strchr(original, '_') == NULL && strcmp(name, sender) != 0;
+}
+
+enum domain_fit spelling_compare_domain(const char *sender, const char *pattern) {
+    char buffer[SPELLING_BYTES];
+    char listed[SLOTSHARE_SENDER_MAX + 1];
+
+    if (!name_is_sender_pattern(pattern) || strchr(sender, '_') == NULL ||
+        !spelling_is_international(pattern)) {
+        return DOMAIN_UNRELATED;
+    }
+
+    const char *unicode = respell_domain(pattern, SPELLING_UNICODE, buffer);
+    if (name_normalize_listed_sender(unicode, listed) <= 0 ||
+        !sender_is_listed_as(sender, listed)) {
+        return DOMAIN_UNRELATED;
+    }
+    return hash_is_of_other_domain(sender, unicode, listed) ? DOMAIN_LOOK_ALIKE : DOMAIN_MEANT;
 }

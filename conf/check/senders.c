@@ -18,7 +18,6 @@
 #include "conf/base/local_user.h"
 #include "conf/base/name.h"
 #include "conf/base/passwd_file.h"
-#include "conf/base/spelling.h"
 
 enum { PASSWD_STRINGS_SIZE = 4096 }; /* for the strings of a struct passwd */
 
@@ -95,8 +94,6 @@ const char *sender_find_mistake(const char *sender) {
     return NULL;
 }
 
-/* ---- a sender on the command line ---- */
-
 enum sender_kind sender_kind_of(const char *sender) {
     if (has_prefix(sender, ENVELOPE_PREFIX)) {
         return SENDER_ADDRESS;
@@ -105,82 +102,4 @@ enum sender_kind sender_kind_of(const char *sender) {
         return SENDER_USER;
     }
     return *sender == '*' ? SENDER_DOMAIN : SENDER_LOGIN;
-}
-
-/* Counters show a name in lower case, so accept any case. @return false: there is no such user */
-static bool set_user_by_name(struct typed_sender *out, const char *name) {
-    struct passwd_user user;
-    const long number =
-        passwd_file_find_name(name, &user) ? (long)user.number : sender_find_user(name);
-    if (number < 0) {
-        return false;
-    }
-
-    char named[SLOTSHARE_SENDER_MAX + 1];
-    (void)snprintf(out->number, sizeof out->number, USER_PREFIX "%ld", number);
-    memcpy(named, out->number, sizeof named);
-    local_user_add_name(named);
-    memcpy(out->other, sender_forms(named).counted, sizeof out->other);
-    return true;
-}
-
-static void set_address(struct typed_sender *out, const char *address) {
-    address_name_as_sender(address, SRS_ANY, /* is_forwarded = */ false, out->other);
-    address_name(address, out->envelope);
-}
-
-static void set_pattern(struct typed_sender *out, const char *pattern) {
-    char respelled[SPELLING_BYTES];
-    const char *ascii = spelling_of_sender(pattern, SPELLING_ASCII, respelled);
-
-    (void)name_normalize_listed_sender(pattern, out->other);
-    if (name_normalize_listed_sender(ascii, out->envelope) <= 0) {
-        memcpy(out->envelope, out->other, sizeof out->envelope);
-    }
-}
-
-bool typed_sender_parse(const char *text, struct typed_sender *out) {
-    char name[SLOTSHARE_SENDER_MAX + 1];
-    const bool is_only_login = has_prefix(text, TYPED_LOGIN);
-
-    *out = (struct typed_sender){.text = text};
-    if (is_only_login) {
-        text += strlen(TYPED_LOGIN);
-    } else if (has_prefix(text, TYPED_ADDRESS) && strchr(text, '@') != NULL) {
-        text += strlen(TYPED_ADDRESS);
-        *out = (struct typed_sender){.text = text, .is_by_address = true};
-    }
-    if (name_normalize_listed_sender(text, name) <= 0) {
-        return false;
-    }
-
-    const enum sender_kind kind = sender_kind_of(name);
-    if (kind == SENDER_LOGIN) {
-        memcpy(out->login, name, sizeof name);
-    }
-    if (is_only_login) {
-        return kind == SENDER_LOGIN;
-    }
-
-    if (kind == SENDER_LOGIN && strchr(text, '@') != NULL) {
-        set_address(out, text);
-    } else if (kind == SENDER_LOGIN) {
-        out->is_bare_name = true;
-        (void)set_user_by_name(out, text);
-    } else if (kind == SENDER_ADDRESS && strchr(text, '@') != NULL) {
-        set_address(out, text + strlen(ENVELOPE_PREFIX));
-    } else if (kind == SENDER_DOMAIN) {
-        set_pattern(out, text);
-    } else if (!sender_names_user(text)) {
-        memcpy(out->other, sender_forms(name).counted, sizeof out->other);
-    } else if (!set_user_by_name(out, text + strlen(USER_PREFIX))) {
-        memcpy(out->other, name, sizeof name);
-        out->is_unknown_user = true;
-    }
-    return true;
-}
-
-void typed_sender_name_other(const struct typed_sender *typed, char out[SLOTSHARE_SENDER_MAX + 1]) {
-    memcpy(out, *typed->number != '\0' ? typed->number : typed->other, SLOTSHARE_SENDER_MAX + 1);
-    local_user_add_name(out);
 }

@@ -18,6 +18,7 @@
 
 #include "conf/base/name.h"
 #include "conf/base/option_table.h"
+#include "conf/base/spelling.h"
 #include "conf/check/senders.h"
 
 /* Returned in place of an enum conf_part: the name is invalid, which was reported. */
@@ -172,6 +173,28 @@ static void add_number_of_user(struct parse *parse, const char *sender) {
     }
 }
 
+/* The last selector has an international domain, so list its other spellings, too. They are
+ * aliases, which keeps the digest of the file. This can move conf.selector. */
+static void add_other_spellings(struct parse *parse, const char *sender) {
+    struct conf *conf = parse->conf;
+    struct conf_selector alias = {.part = conf->selector[conf->selectors - 1].part,
+                                  .is_alias = true};
+
+    for (enum spelling spelling = 0; spelling < SPELLINGS; spelling++) {
+        char buffer[SPELLING_BYTES];
+        const char *text = spelling_of_sender(sender, spelling, buffer);
+        if (text == sender || name_normalize_listed_sender(text, alias.name) <= 0) {
+            continue;
+        }
+
+        struct conf_selector *added = parse_grow_array(parse, &conf->selector, &conf->selectors,
+                                                       &parse->selector_capacity, sizeof *added);
+        if (added != NULL) {
+            *added = alias;
+        }
+    }
+}
+
 /* Note in `limit` what kind of name the last selector has, or drop the selector if it is invalid.
  * Its memory stays valid. */
 static void keep_or_drop_last_selector(struct conf *conf, struct conf_limit *limit,
@@ -208,8 +231,13 @@ void parse_name_list_option(struct parse *parse) {
         keep_or_drop_last_selector(conf, limit, selector);
 
         const char *bare_name = skip_exception_mark(name);
-        if (lists_senders && selector->part != INVALID_PART && sender_names_user(bare_name)) {
+        if (!lists_senders || selector->part == INVALID_PART) {
+            continue;
+        }
+        if (sender_names_user(bare_name)) {
             add_number_of_user(parse, bare_name);
+        } else if (spelling_is_international(bare_name)) {
+            add_other_spellings(parse, bare_name);
         }
     }
 

@@ -8,6 +8,7 @@
  * So the bridge's main loop must never call one. Thread-safe.
  */
 #include <jansson.h>
+#include <stdbool.h>
 #include <stddef.h>
 
 /** Where the segment is; NULL: the default. */
@@ -15,10 +16,16 @@ struct sender_source {
     const char *name, *directory;
 };
 
-/** Describe the senders that a typed name can mean (conf/check/senders.h).
+/** Describe the senders that a typed name can mean (conf/check/typed_name.h).
  * @return a new object; NULL: `error` says why */
 json_t *sender_view_json(const struct sender_source *source, const char *typed_name, char *error,
                          size_t size);
+
+/** As sender_view_json(), and add "matches": the senders of a domain, or those whose name contains
+ * the typed one.
+ * @param wants_all  also if mail of just that name counts */
+json_t *sender_search_json(const struct sender_source *source, const char *typed_name,
+                           bool wants_all, char *error, size_t size);
 
 /** List the senders that have used the most.
  * @param find  only those whose name contains it, also if they have used nothing; "": all

@@ -13,7 +13,9 @@
 #include <string.h>
 #include <unistd.h>
 
+#include "conf/base/passwd_file.h"
 #include "conf/base/sender.h"
+#include "conf/check/typed_name.h"
 #include "shm/util/text.h"
 
 void suggested_command_write_option(FILE *out, const char *option, const char *value) {
@@ -23,12 +25,22 @@ void suggested_command_write_option(FILE *out, const char *option, const char *v
     }
 }
 
+/* Without its prefix, a login would also mean the local user of that name. */
+static void write_sender(FILE *out, const char *sender) {
+    char option[sizeof TYPED_LOGIN + SLOTSHARE_SENDER_MAX];
+    struct passwd_user user;
+    const bool fits_user = *sender != '\0' && passwd_file_find_name(sender, &user);
+
+    (void)snprintf(option, sizeof option, "%s%s", fits_user ? TYPED_LOGIN : "", sender);
+    suggested_command_write_option(out, "sender", option);
+}
+
 void suggested_command_write_section(FILE *out, const struct slotshare_section *names) {
     const struct identity from = identity_split(names->binding);
 
     suggested_command_write_option(out, "limit", names->limit);
     suggested_command_write_option(out, "binding", from.binding);
-    suggested_command_write_option(out, "sender", from.sender);
+    write_sender(out, from.sender);
     suggested_command_write_option(out, "address", from.address);
     suggested_command_write_option(out, "domain", names->domain);
     suggested_command_write_option(out, "host", names->host);

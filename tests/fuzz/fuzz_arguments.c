@@ -5,7 +5,7 @@
 #include <string.h>
 
 #include "conf/base/local_user.h"
-#include "conf/check/senders.h"
+#include "conf/check/typed_name.h"
 #include "tests/fuzz/input.h"
 #include "tools/adapters/lib/tcp_state.h"
 #include "tools/slotshare/commands.h"
@@ -51,15 +51,17 @@ static void parse(const struct command *command, char *words, size_t size) {
 }
 
 static void parse_sender(const char *text) {
-    struct typed_sender typed;
-    char sender[SLOTSHARE_SENDER_MAX + 1];
+    struct typed_name typed;
 
-    if (typed_sender_parse(text, &typed)) {
-        typed_sender_name_other(&typed, sender);
+    (void)typed_name_read_sender(text, &typed);
+    for (size_t i = 0; i < typed.senders; i++) {
+        const char *sender = typed.sender[i].here;
         must(!sender_is_local_user(sender) ||
                  sender_is_listed_as(sender, sender_forms(sender).counted),
              "a user is not listed by the name that it counts by");
+        (void)spelling_compare_domain(sender, text);
     }
+    (void)typed_name_fit(&typed, /* mx_host = */ NULL, "limit:each,sender:bob,host:*.example");
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {

@@ -157,3 +157,13 @@ struct conf *config_read_in_force(const struct bridge_client *client) {
     segment_reader_close(&source);
     return has_segment ? conf : config_file_load_active(client);
 }
+
+bool config_has_limits_by_host(const struct conf *conf) {
+    for (size_t i = 0; i < conf->limits; i++) {
+        const struct conf_limit *limit = &conf->limit[i];
+        if (limit->scope == SLOTSHARE_SCOPE_HOST || (limit->listed & CONF_PART_HOST) != 0) {
+            return true;
+        }
+    }
+    return false;
+}

@@ -41,3 +41,6 @@ struct conf *config_file_load_active(const struct bridge_client *client);
  * is a segment, load the file instead.
  * @return as config_file_load_active() */
 struct conf *config_read_in_force(const struct bridge_client *client);
+
+/** Return whether the MX hosts of a domain can decide which limits its mail has. */
+bool config_has_limits_by_host(const struct conf *conf);

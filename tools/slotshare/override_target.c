@@ -25,6 +25,7 @@
 #include "conf/base/name.h"
 #include "conf/base/parser.h"
 #include "conf/base/sender.h"
+#include "conf/check/typed_name.h"
 #include "shm/monitor/suggested_command.h"
 #include "tools/slotshare/bridge_client.h"
 #include "tools/slotshare/config_file.h"
@@ -70,14 +71,14 @@ static void print_candidates(const struct candidates *found) {
 
 /* Add the sections whose header has just this name. A host is left to
  * add_sections_matching_receiver(), because a domain that was mistaken for one would match here. */
-static void add_sections_of_name(const struct conf *conf, const char *name,
-                                 struct candidates *found) {
-    for (size_t i = 0; i < conf->limits; i++) {
-        const struct conf_limit *limit = &conf->limit[i];
+static void add_sections_of_name(const struct typed_name *typed, struct candidates *found) {
+    for (size_t i = 0; i < typed->conf->limits; i++) {
+        const struct conf_limit *limit = &typed->conf->limit[i];
         const bool is_binding_or_limit =
             limit->scope == SLOTSHARE_SCOPE_LIMIT || limit->scope == SLOTSHARE_SCOPE_BINDING;
-        if ((is_binding_or_limit && strcasecmp(limit->binding, name) == 0) ||
-            (limit->scope == SLOTSHARE_SCOPE_DOMAIN && strcasecmp(limit->name, name) == 0)) {
+        if ((is_binding_or_limit && typed_name_means_section(typed, limit->binding)) ||
+            (limit->scope == SLOTSHARE_SCOPE_DOMAIN && strcmp(limit->name, typed->receiver) == 0 &&
+             *typed->whole != '@')) {
             add_candidate(found, limit);
         }
     }
@@ -139,23 +140,13 @@ static void add_sections_matching_receiver(const struct conf *conf, const char *
     }
 }
 
-static bool has_limits_by_host(const struct conf *conf) {
-    for (size_t i = 0; i < conf->limits; i++) {
-        const struct conf_limit *limit = &conf->limit[i];
-        if (limit->scope == SLOTSHARE_SCOPE_HOST || (limit->listed & CONF_PART_HOST) != 0) {
-            return true;
-        }
-    }
-    return false;
-}
-
 /* Add the sections of a domain's best MX hosts. A name without any can be a host itself.
  * @return whether the name is known to have MX records */
 static bool add_sections_of_best_mx_hosts(const char *program, const struct conf *conf,
                                           const char *name, const struct name_query *query,
                                           struct candidates *found) {
     struct mx_list mx = {.count = 0};
-    if (query->must_slow || has_limits_by_host(conf)) {
+    if (query->must_slow || config_has_limits_by_host(conf)) {
         (void)mx_look_up(program, name, query->server, &mx);
     }
 
@@ -178,7 +169,7 @@ static void add_host_of_short_name(const struct conf *conf, const char *name,
                                    struct candidates *found) {
     for (size_t i = 0; i < conf->limits; i++) {
         const struct conf_limit *limit = &conf->limit[i];
-        if (limit->scope == SLOTSHARE_SCOPE_HOST && strcasecmp(limit->name, name) == 0) {
+        if (limit->scope == SLOTSHARE_SCOPE_HOST && strcmp(limit->name, name) == 0) {
             add_candidate(found, limit);
         }
     }
@@ -227,14 +218,17 @@ int override_find_section(const struct bridge_client *client, const struct name_
         return EX_UNAVAILABLE;
     }
 
+    struct typed_name typed;
+    typed_name_read(name, conf, /* providers = */ NULL, &typed);
     *out = (struct conf_limit){.scope = SLOTSHARE_SCOPE_DOMAIN};
-    const bool is_receiver = strchr(name, '.') != NULL &&
-                             name_normalize_domain(name, out->name, SLOTSHARE_DOMAIN_MAX) > 0;
-    add_sections_of_name(conf, name, &found);
+    memcpy(out->name, typed.receiver, sizeof out->name);
+
+    const bool is_receiver = strchr(name, '.') != NULL && *typed.receiver != '\0';
+    add_sections_of_name(&typed, &found);
     if (found.count == 0 && strchr(name, '@') != NULL) {
         refuse_address(client, name);
         conf_free(conf);
-        return is_receiver ? EX_USAGE : EX_CONFIG;
+        return strchr(name, '.') != NULL ? EX_USAGE : EX_CONFIG;
     }
 
     bool has_mx_records = false;
@@ -242,7 +236,7 @@ int override_find_section(const struct bridge_client *client, const struct name_
         has_mx_records =
             add_sections_of_best_mx_hosts(client->program, conf, out->name, query, &found);
     } else if (found.count == 0) {
-        add_host_of_short_name(conf, name, &found);
+        add_host_of_short_name(conf, typed.receiver, &found);
     }
 
     int status = EX_OK;
@@ -266,6 +260,20 @@ int override_find_section(const struct bridge_client *client, const struct name_
 
     conf_free(conf);
     return status;
+}
+
+const char *override_spell_limit(const struct bridge_client *client, const char *name,
+                                 char buffer[SLOTSHARE_BINDING_MAX + 1]) {
+    struct conf *conf = config_read_in_force(client);
+    struct typed_name typed;
+
+    typed_name_read(name, conf, /* providers = */ NULL, &typed);
+    const bool is_found = typed.limit != NULL && !typed.is_counter;
+    if (is_found) {
+        (void)stpcpy(buffer, typed.section);
+    }
+    conf_free(conf);
+    return is_found ? buffer : name;
 }
 
 /* ---- messages for the operator ---- */
@@ -296,7 +304,9 @@ void override_suggest_limits(const struct bridge_client *client, const char *nam
         return;
     }
 
-    add_sections_of_name(conf, name, &found);
+    struct typed_name typed;
+    typed_name_read(name, conf, /* providers = */ NULL, &typed);
+    add_sections_of_name(&typed, &found);
     if (found.count == 0) {
         print_no_such_limit(client->program, conf, name);
     }

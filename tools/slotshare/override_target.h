@@ -23,6 +23,10 @@ struct name_query {
 int override_find_section(const struct bridge_client *client, const struct name_query *query,
                           struct conf_limit *out, bool *is_also_host);
 
+/** Return the name of a [limit] as the file spells it: `buffer`, or else `name`. */
+const char *override_spell_limit(const struct bridge_client *client, const char *name,
+                                 char buffer[SLOTSHARE_BINDING_MAX + 1]);
+
 /** Print a line such as '[limit "google"]: 5 -> 2 until 10:21'. */
 void override_print_change(const struct bridge_client *client,
                            const struct conf_override *override);

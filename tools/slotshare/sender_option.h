@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /** The options --sender and --address, which travel in the identity (conf/base/sender.h). */
+#include "conf/check/typed_name.h"
 #include "tools/slotshare/bridge_client.h"
 #include "tools/slotshare/commands.h"
 
@@ -25,16 +26,18 @@ struct sender_counter {
 
 /** The senders of one command `override`. */
 struct sender_list {
-    char sender[3][SLOTSHARE_SENDER_MAX + 1]; /**< at most a login, and a user's name and number */
-    size_t count;                             /**< 0: take the name as it was typed */
-    bool is_unseen;                           /**< for 'set': no host has mail of this name */
-    bool other_has_limit;                     /**< a limit counts typed_sender.other by itself */
+    char sender[TYPED_SENDERS_MAX][SLOTSHARE_SENDER_MAX + 1];
+    size_t count;         /**< 0: take the name as it was typed */
+    bool is_unseen;       /**< for 'set': no host has mail of this name */
+    bool other_has_limit; /**< a limit counts typed_name.other by itself */
 };
 
-/** List the senders that a typed name fits (struct typed_sender), and that have an override to
- * clear, or else a limit. */
-void sender_list_meant(const struct bridge_client *client, const char *text, bool clears,
-                       const struct slotshare_section *names, struct sender_list *out);
+/** List the senders that a typed name fits, and that have an override to clear, or else a limit.
+ * A lower limit is for all of them, and a higher one for a single sender in its spellings.
+ * @return the exit status; other than EX_OK: after a message */
+int sender_list_meant(const struct bridge_client *client, const char *text, bool clears,
+                      int64_t new_limit, const struct slotshare_section *names,
+                      struct sender_list *out);
 
 /** What an override does. To stop mail or to clear, any one of several limits serves. */
 enum sender_action { SENDER_STOP, SENDER_SLOW, SENDER_CLEAR };

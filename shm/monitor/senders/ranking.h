@@ -14,7 +14,7 @@
 enum {
     SENDERS_LISTED = 20,
     SENDERS_RANKED = SENDERS_LISTED + 1, /**< one more, which shows that the list is cut */
-    SENDER_QUERY_NAMES = 8,
+    SENDER_QUERY_NAMES = 32,
 };
 
 /** The counters to rank. Its texts belong to the JSON object from which it was read. */

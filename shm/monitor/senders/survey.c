@@ -16,7 +16,7 @@
 #include "shm/monitor/bridge_reply.h"
 #include "shm/monitor/health/list.h"
 
-enum { BRIDGE_TIMEOUT_MS = 2000 }; /* the status page waits on a thread that has other work, too */
+enum { BRIDGE_TIMEOUT_MS = 2000 };
 
 /* ---- limits ---- */
 
@@ -99,6 +99,17 @@ static void rank_listed_senders(struct sender_survey *survey) {
     }
 }
 
+/* A sender with a raise need not have a counter. */
+static void rank_raised_senders(struct sender_survey *survey) {
+    const struct conf_changes *changes = &survey->conf->changes;
+
+    for (uint32_t i = 0; i < changes->overrides; i++) {
+        if (changes->override[i].is_raise && !changes->override[i].over) {
+            sender_ranking_offer(&survey->ranking, changes->override[i].counter, /* used = */ 0);
+        }
+    }
+}
+
 bool sender_survey_begin(struct sender_survey *survey, const struct sender_source *source,
                          json_t *query, char *error, size_t size) {
     *survey = (struct sender_survey){
@@ -123,6 +134,7 @@ bool sender_survey_begin(struct sender_survey *survey, const struct sender_sourc
     }
 
     rank_listed_senders(survey);
+    rank_raised_senders(survey);
     return true;
 }
 

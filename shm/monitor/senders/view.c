@@ -14,7 +14,7 @@
 #include "conf/base/local_user.h"
 #include "conf/base/name.h"
 #include "conf/base/parser.h"
-#include "conf/check/senders.h"
+#include "conf/check/typed_name.h"
 #include "shm/monitor/pauses.h"
 #include "shm/monitor/senders/limit.h"
 #include "shm/monitor/senders/queue.h"
@@ -24,11 +24,12 @@
 #include "shm/monitor/suggested_command.h"
 #include "shm/util/json_fields.h"
 
-enum { CANDIDATES_MAX = 3 };
+enum { CANDIDATES_MAX = TYPED_SENDERS_MAX + 1 };
+_Static_assert(2 * CANDIDATES_MAX <= SENDER_QUERY_NAMES, "a query has two names of each");
 
 enum evidence {
     EVIDENCE_NONE,
-    EVIDENCE_LISTED,
+    EVIDENCE_LISTED,         /* a limit or an override names it */
     EVIDENCE_PAUSED_ADDRESS, /* mail waits under its address, with or without a login */
     EVIDENCE_MAIL,
 };
@@ -111,7 +112,7 @@ static json_t *answer_json(const struct sender_survey *survey, json_t *senders) 
  * name finds that by its end. */
 static json_t *query_of_search(const char *find) {
     char part[SLOTSHARE_SENDER_MAX + 1] = "";
-    struct typed_sender typed;
+    struct typed_name typed;
 
     for (size_t i = 0; find[i] != '\0' && i < SLOTSHARE_SENDER_MAX; i++) {
         char stored[SLOTSHARE_SENDER_MAX + 1];
@@ -119,7 +120,7 @@ static json_t *query_of_search(const char *find) {
         part[i] = (char)(find[i] == '*' ? '*' : *stored);
     }
 
-    if (*find == '\0' || !typed_sender_parse(find, &typed)) {
+    if (*find == '\0' || !typed_name_read_sender(find, &typed)) {
         return json_pack("{s:s}", "find", part);
     }
     return json_pack("{s:s, s:[s, s]}", "find", part, "senders", typed.login, typed.other);
@@ -155,10 +156,6 @@ json_t *sender_list_json(const struct sender_source *source, const char *find, c
 /* ---- the candidates of a typed name ---- */
 
 static void add_candidate(struct candidates *all, const char *sender, const char *envelope) {
-    if (*sender == '\0') {
-        return;
-    }
-
     struct candidate *new = &all->each[all->count++];
     const char *at_sign = strrchr(sender, '@');
     *new = (struct candidate){.envelope = envelope};
@@ -170,25 +167,28 @@ static void add_candidate(struct candidates *all, const char *sender, const char
     }
 }
 
-static void list_candidates(const struct typed_sender *typed, struct candidates *out) {
-    char other[SLOTSHARE_SENDER_MAX + 1];
-    typed_sender_name_other(typed, other);
+static bool is_user_here(const struct typed_sender *sender) {
+    return sender->kind == SENDER_USER && !sender->is_unlikely;
+}
 
-    if (sender_is_local_user(other)) {
-        add_candidate(out, other, "");
-        add_candidate(out, typed->login, "");
-    } else {
-        add_candidate(out, typed->login, typed->envelope);
-        add_candidate(out, other, typed->envelope);
+static void list_candidates(const struct typed_name *typed, struct candidates *out) {
+    const struct typed_sender *const end = typed->sender + typed->senders;
+
+    for (const struct typed_sender *each = typed->sender; each < end; each++) {
+        if (!is_user_here(each)) {
+            continue;
+        }
+        add_candidate(out, each->here, "");
+
+        /* On another host, a typed number can be of a user without a name. */
+        if (*typed->number == '\0' && strcmp(each->here, each->name) != 0) {
+            add_candidate(out, each->name, "");
+        }
     }
-
-    /* On another host, a bare name can be of a local user, and a number of one without a name. */
-    char user[sizeof USER_PREFIX + SLOTSHARE_SENDER_MAX];
-    (void)snprintf(user, sizeof user, USER_PREFIX "%s", typed->login);
-    if (*other == '\0' && typed->is_bare_name && strlen(user) <= SLOTSHARE_SENDER_MAX) {
-        add_candidate(out, user, "");
-    } else if (*typed->number == '\0' && strcmp(other, typed->other) != 0) {
-        add_candidate(out, typed->other, "");
+    for (const struct typed_sender *each = typed->sender; each < end; each++) {
+        if (!is_user_here(each)) {
+            add_candidate(out, each->here, typed->envelope);
+        }
     }
 }
 
@@ -385,6 +385,21 @@ static json_t *remark_json(const struct sender_survey *survey, const struct cand
     return json_string("no mail of this name counts now: it has sent none lately, or is misspelt");
 }
 
+/* Return whether the counter of one sender is raised or lowered. */
+static bool has_override(const struct sender_survey *survey, const char *counter) {
+    struct slotshare_detail detail;
+
+    return counter_is_of_sender(counter) &&
+           slotshare_explain_detail(survey->reader.handle, counter, NULL, &detail, sizeof detail) ==
+               SLOTSHARE_OK &&
+           (detail.flags & SLOTSHARE_DETAIL_OF_COUNTER) != 0;
+}
+
+static bool has_own_pause(const json_t *pauses) {
+    const struct pause_name all_mail = {.kind = PAUSE_ALL};
+    return json_array_size(pauses) > (pauses_find(pauses, &all_mail) != NULL ? 1U : 0U);
+}
+
 static void describe_candidate(const struct sender_survey *survey, struct candidate *candidate) {
     json_t *limits = list_limits(survey, candidate);
     json_t *queue =
@@ -407,6 +422,9 @@ static void describe_candidate(const struct sender_survey *survey, struct candid
             has_own_limit = true;
             has_mail |= field_number(limit, "used") > 0;
         }
+        if (has_override(survey, field_text(limit, "counter"))) {
+            candidate->evidence = EVIDENCE_LISTED;
+        }
     }
     if (has_mail) {
         candidate->evidence = EVIDENCE_MAIL;
@@ -416,8 +434,9 @@ static void describe_candidate(const struct sender_survey *survey, struct candid
 
     candidate->out = sender_json(candidate->counted, limits);
     /* clang-format off */
-    (void)json_object_update_new(candidate->out, json_pack("{s:b, s:o, s:o, s:o, s:o*}",
+    (void)json_object_update_new(candidate->out, json_pack("{s:b, s:b, s:o, s:o, s:o, s:o*}",
         "seen", has_mail || waits_by_address,
+        "known", candidate->evidence != EVIDENCE_NONE || has_own_pause(pauses),
         "remark", remark_json(survey, candidate, has_own_limit),
         "pauses", pauses,
         "queue", queue,
@@ -429,13 +448,13 @@ static bool has_counter(const json_t *sender, const char *counter) {
     return field_find(json_object_get(sender, "limits"), "counter", counter) != NULL;
 }
 
-/* Return whether a user's number has only mail that is shown already under its name. */
-static bool repeats_named_user(const json_t *chosen, const struct candidate *candidate) {
-    const json_t *named = json_array_get(chosen, 0);
+/* Return whether a user's number, or another spelling, has only mail that is shown already. */
+static bool repeats_chosen(const json_t *chosen, const struct candidate *candidate) {
+    const json_t *named = field_find(chosen, "kind", field_text(candidate->out, "kind"));
     size_t i;
     const json_t *limit;
 
-    if (named == NULL || *candidate->number == '\0') {
+    if (named == NULL) {
         return false;
     }
     json_array_foreach(json_object_get(candidate->out, "limits"), i, limit) {
@@ -457,7 +476,7 @@ static json_t *choose_candidates(struct candidates *all) {
     for (size_t i = 0; i < all->count; i++) {
         const struct candidate *each = &all->each[i];
         const bool is_meant = strongest == EVIDENCE_NONE ? i == 0 : each->evidence == strongest;
-        if (is_meant && !repeats_named_user(chosen, each)) {
+        if (is_meant && !repeats_chosen(chosen, each)) {
             (void)json_array_append(chosen, each->out);
         }
         json_decref(each->out);
@@ -465,37 +484,14 @@ static json_t *choose_candidates(struct candidates *all) {
     return chosen;
 }
 
-/* Add the senders of a domain, or those whose names contain one that is not in use. */
-static void add_matches(const struct sender_source *source, const char *text, json_t *answer) {
-    const json_t *first = json_array_get(json_object_get(answer, "senders"), 0);
-    const bool is_domain = field_equals(first, "kind", "domain");
-    json_t *matches = json_array();
-
-    if (is_domain || !field_is_true(first, "seen")) {
-        char ignored[1];
-        const char *find = is_domain ? field_text(first, "sender") + 1 : text;
-        json_t *list = sender_list_json(source, find, ignored, sizeof ignored);
-        size_t i;
-        json_t *match;
-        json_array_foreach(json_object_get(list, "senders"), i, match) {
-            if (!field_equals(match, "sender", field_text(first, "sender"))) {
-                (void)json_array_append(matches, match);
-            }
-        }
-        (void)json_object_set_new(answer, "more", json_boolean(field_is_true(list, "more")));
-        json_decref(list);
-    }
-    (void)json_object_set_new(answer, "matches", matches);
-}
-
 json_t *sender_view_json(const struct sender_source *source, const char *typed_name, char *error,
                          size_t size) {
-    struct typed_sender typed;
+    struct typed_name typed;
     struct candidates all = {.count = 0};
     struct sender_survey survey;
     json_t *answer = NULL;
 
-    if (!typed_sender_parse(typed_name, &typed)) {
+    if (!typed_name_read_sender(typed_name, &typed)) {
         (void)snprintf(error, size, "this is not the name of a sender, nor *@DOMAIN");
         return NULL;
     }
@@ -513,9 +509,62 @@ json_t *sender_view_json(const struct sender_source *source, const char *typed_n
         answer = answer_json(&survey, choose_candidates(&all));
     }
     sender_survey_end(&survey);
+    return answer;
+}
 
-    if (answer != NULL) {
-        add_matches(source, typed_name, answer);
+/* ---- the search ---- */
+
+/* Add the senders whose names contain `part` to "matches", unless the answer has them. */
+static void add_matches(const struct sender_source *source, const struct typed_name *typed,
+                        const char *part, json_t *answer) {
+    json_t *matches = json_object_get(answer, "matches");
+    char ignored[1];
+    json_t *list = sender_list_json(source, part, ignored, sizeof ignored);
+    size_t i;
+    json_t *match;
+
+    json_array_foreach(json_object_get(list, "senders"), i, match) {
+        const char *name = field_text(match, "sender");
+        if (field_find(json_object_get(answer, "senders"), "sender", name) == NULL &&
+            field_find(matches, "sender", name) == NULL &&
+            spelling_compare_domain(name, typed->text) != DOMAIN_LOOK_ALIKE) {
+            (void)json_array_append(matches, match);
+        }
+    }
+    if (field_is_true(list, "more")) {
+        (void)json_object_set_new(answer, "more", json_true());
+    }
+    json_decref(list);
+}
+
+json_t *sender_search_json(const struct sender_source *source, const char *typed_name,
+                           bool wants_all, char *error, size_t size) {
+    json_t *answer = sender_view_json(source, typed_name, error, size);
+    const json_t *first = json_array_get(json_object_get(answer, "senders"), 0);
+    const bool is_domain = field_equals(first, "kind", "domain");
+    struct typed_name typed;
+
+    if (answer == NULL || !typed_name_read_sender(typed_name, &typed)) {
+        return answer;
+    }
+    (void)json_object_set_new(answer, "matches", json_array());
+    if (!wants_all && !is_domain && field_is_true(first, "seen")) {
+        return answer;
+    }
+
+    /* A name without an '@' can be a domain. As a pattern, it gets the spellings of that. */
+    char pattern[SPELLING_BYTES];
+    const char *prefix = is_domain || strchr(typed.text, '@') != NULL ? "" : "*@";
+    const size_t skipped = is_domain ? strlen("*") : strlen(prefix);
+    (void)snprintf(pattern, sizeof pattern, "%s%s", prefix, typed.text);
+
+    (void)json_object_set_new(answer, "more", json_false());
+    for (enum spelling spelling = 0; spelling < SPELLINGS; spelling++) {
+        char buffer[SPELLING_BYTES];
+        const char *text = spelling_of_sender(pattern, spelling, buffer);
+        if (spelling == SPELLING_AS_GIVEN || text == buffer) {
+            add_matches(source, &typed, text + skipped, answer);
+        }
     }
     return answer;
 }

@@ -257,6 +257,9 @@ class SingleHost(Site):
             wait_for("only new names", lambda: not wrong())
         self.assertEqual(wrong(), {})
 
+        for counter in "limit:formerrelay,messages", "limit:formerplan,sender:bob,messages":
+            status, _, errors = self.first.ask("quota", "set-used", counter, "0")
+            self.assertEqual((status, "no quota has this counter" in errors), (78, True), errors)
         self.assertIn("limit:newrelay,messages: 8 of 9 used", self.type("quota", "set-used", "limit:newrelay,messages", "8"))
         self.assert_rest(1, sender="eve")
 

@@ -164,6 +164,12 @@ class InACluster(Case):
             self.see("#sender", "88 of 300 ")
             self.search("Müller & Söhne", ": 1 of 200 ")
 
+            self.search("jane.doe", "0 senders and 0 receivers found$")
+            self.assertNotIn("override set", self.text("#limits"))
+            self.click("#limits a", "^Mail to jane.doe may wait")
+            self.search("Google", "1 receiver found$")
+            self.search("@Partner.example", "^Mail to partner.example ")
+
             self.search("gmail.com", "^Mail to gmail.com may wait")
             self.see("#limits", "cannot see the MX hosts .* slotshare explain gmail.com ")
             self.see("#others tbody", "^google (?!.*partner).*5 of 5 connections")  # partner is full, but lists other domains

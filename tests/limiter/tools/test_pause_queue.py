@@ -49,7 +49,7 @@ class Queue(PauseCase):
     def test_a_domain_with_other_letters_is_neither_counted_nor_deleted(self):
         answer, _ = self.pause("*@xn--bcher-kva.example", "bob@bücher.example", "bob@bächer.example")
         self.assertIn("1 queued here", answer)
-        self.assertIn("delete --sender '*@bücher.example'", answer)
+        self.assertIn("delete --sender '*@xn--bcher-kva.example'", answer)
 
     def test_a_user_that_counts_by_number_is_deleted_by_name(self):
         """A long name counts as that of a directory's user does. The pause keeps its first number, which is then another user's."""

@@ -5,7 +5,7 @@
 import json
 import unittest
 
-from kit.support import BAD_CONFIG, SLOTSHARE, eventually
+from kit.support import BAD_CONFIG, FULL, SLOTSHARE, eventually
 from test_pause import BOB, EACH, GOOGLE, PauseCase
 
 # What is typed, the senders that it means, and one that it does not mean.
@@ -48,10 +48,12 @@ class Senders(PauseCase):
 
 
 class Receivers(PauseCase):
-    def test_an_ip_address_must_be_the_name_of_a_next_hop(self):
+    def test_an_ip_address_is_a_gap_unless_it_names_a_next_hop(self):
         self.begin(f'{GOOGLE}[host "192.0.2.8"]\nconnections = 2\n[limit "relays"]\nhosts = 2001:db8::8\nconnections = 2\n')
         for address in "192.0.2.7", "2001:db8::7":
-            self.assertIn("no relay with this address", self.type(f"pause --to {address}", BAD_CONFIG))
+            self.assertIn("NOT paused: mail to an MX host with this address", self.type(f"pause --to {address}", FULL))
+            self.assertFalse(self.leaves(host=address))
+            self.type(f"resume --to {address}")
 
         self.assertTrue(self.leaves(domain="192.0.2.7", host="192.0.2.7"))
         for address in "192.0.2.7", "192.0.2.8", "2001:db8::8":
@@ -65,6 +67,10 @@ class Receivers(PauseCase):
             self.assertEqual(json.loads(self.type(f"pause --to {typed} --json"))["holds"], [{"kind": "domain", "name": domain}])
             self.assertFalse(self.leaves(domain=domain))
             self.type(f"resume --to {typed}")
+
+        self.assertIn("only in case", self.type("pause --to PARTNER", BAD_CONFIG))
+        self.assertIn("can mean", self.type("override set PARTNER 1 --for 1h", BAD_CONFIG))
+        self.assertIn('[limit "Partner"]: 5 -> 1', self.type("override set Partner 1 --for 1h"))
 
 
 class NoFile(PauseCase):

@@ -1,7 +1,8 @@
 #!/usr/bin/env -S sh -c 'exec "${0%/*}/../../kit/python" "$0" "$@"'
 # SPDX-License-Identifier: MIT
 # Labels: quick
-"""Each spelling of a sender's domain counts apart, and a pause meets them all."""
+"""Each spelling of a sender's domain has its own counter, and limits, pauses and commands meet them all."""
+import json
 import subprocess
 import unittest
 
@@ -41,7 +42,7 @@ class Spellings(PauseCase):
         out = subprocess.check_output([SLOTSHARE, "__select", f"*@{UNICODE}"], input=queue, encoding="utf-8")
         self.assertRegex(out, f"^0\t.*\t[*]@{UNICODE}\n$")
 
-    def test_an_override_takes_only_the_typed_one(self):
+    def test_an_override_takes_all(self):
         self.begin(EACH)
         eventually("a new segment has waited for one window", self.leaves)
         for prefix in "", "from:":
@@ -49,16 +50,43 @@ class Spellings(PauseCase):
                 sender = f"{prefix}bob@{typed}"
                 with self.subTest(sender):
                     self.type(f"override set 0 --for 1h --sender {sender}")
-                    self.assertEqual([self.leaves(sender), self.leaves(f"{prefix}bob@{other}")], [False, True])
+                    self.assertEqual([self.leaves(sender), self.leaves(f"{prefix}bob@{other}")], [False, False])
                     self.assertRegex(self.call(SLOTSHARE, "explain", "--sender", sender)[1].splitlines()[0], "STOPPED|WAIT")
                     self.type(f"override clear --sender {sender}")
+                    self.assertEqual(self.type("override list"), "none\n")
 
-    def test_queued_mail_is_selected_by_its_own_but_an_address_by_any(self):
+    def test_a_limit_meets_all_and_no_look_alike(self):
+        self.begin()
+        for domain in UNICODE, ASCII:
+            for listed, user in ("*@", "bob@"), ("bob@", "bob@"), ("*.", "bob@eu."):
+                senders = [user + each for each in (UNICODE, ASCII, IN_EXIM, "bächer.example", "bucher.example")]
+                for mark in "", "!":
+                    with self.subTest(mark + listed + domain):
+                        self.reload(f'[limit "shop"]\nsenders = {mark}{listed}{domain}\nmessage_rate = 0\n')
+                        is_counted = [not mark] * 3 + [bool(mark)] * 2
+                        self.assertEqual([not self.leaves(sender) for sender in senders], is_counted)
+                        views = [json.loads(self.call(SLOTSHARE, "sender", "--json", sender)[1]) for sender in senders]
+                        self.assertEqual([bool(view["senders"][0]["limits"]) for view in views], is_counted)
+
+    def test_a_limit_can_list_a_look_alike_too(self):
+        self.begin(f'[limit "shop"]\nsenders = *@{UNICODE} *@bächer.example eve@böcher.example\nmessage_rate = 0\n')
+        senders = f"bob@{UNICODE}", "bob@bächer.example", "eve@böcher.example", "bob@böcher.example"
+        self.assertEqual(list(filter(self.leaves, senders)), ["bob@böcher.example"])
+
+    def test_a_limit_of_one_domain_is_overridden_once(self):
+        self.begin(f'[limit "shop"]\nsenders = *@{UNICODE}\nmessage_rate = 9/1s\n')
+        for typed in f"*@{UNICODE}", f"@{ASCII}":
+            self.assertEqual(self.type(f"override set 0 --for 1h --sender {typed}").count("this applies to"), 1)
+            self.assertFalse(self.leaves(f"bob@{UNICODE}") or self.leaves(f"bob@{ASCII}"))
+            self.type(f"override clear --sender {typed}")
+
+    def test_queued_mail_is_selected_by_any(self):
         queue = [f"from:bob@{UNICODE}\nbob@{UNICODE}", f"from:bob@{ASCII}\nbob@{ASCII}", f"bob@{IN_EXIM}\neve@shop.example"]
-        for typed, selected in ((f"from:bob@{UNICODE}", "0"), (f"bob@{ASCII}", "1"), (f"login:bob@{UNICODE}", "2"), (f"*@{UNICODE}", "02"),
-                                (f"address:bob@{UNICODE}", "01"), (f"address:*@{UNICODE}.", "01")):
+        for typed, selected in ((f"from:bob@{UNICODE}", "01"), (f"bob@{ASCII}", "012"), (f"login:bob@{ASCII}", "2"), (f"@{UNICODE}", "012"),
+                                (f"<bob@{UNICODE}>", "012"), (f"address:bob@{UNICODE}", "01"), (f"address:*@{UNICODE}.", "01")):
             out = subprocess.check_output([SLOTSHARE, "__select", typed], input="\0".join(queue) + "\0", encoding="utf-8")
             self.assertEqual("".join(line[0] for line in out.splitlines()), selected, typed)
+            self.assertLessEqual(len({line.split("\t")[-1] for line in out.splitlines()}), 2, "a login and an address")
 
     def test_a_login_of_exim_counts_with_its_escapes(self):
         out = subprocess.check_output([SLOTSHARE, "__select", "jürgen"], input="j\\303\\274rgen\0", encoding="utf-8")

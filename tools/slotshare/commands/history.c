@@ -9,20 +9,25 @@
  * that take a `struct unit` get NULL for that table.
  */
 #include <inttypes.h>
+#include <stdlib.h>
 #include <string.h>
 #include <sysexits.h>
 #include <time.h>
 
-#include "base/macros.h"
-#include "conf/base/name.h"
+#include "conf/check/typed_name.h"
+#include "conf/providers/providers.h"
 #include "tools/slotshare/bridge_client.h"
 #include "tools/slotshare/commands.h"
+#include "tools/slotshare/config_file.h"
+#include "tools/slotshare/mx_lookup.h"
 
 enum { DEFAULT_HOURS = 24, HOURS_MAX = 168 /* the bridge keeps a week */ };
+enum { FOUND_MAX = 8 };                   /* counters whose hours one answer has */
 enum { NAME_WIDTH = 34, SENT_WIDTH = 8 }; /* of the columns in the table for scripts */
 
 struct settings {
     struct bridge_client client;
+    const char *server; /* the name server; NULL: those of the system */
     int64_t hours;
     bool json;
 };
@@ -31,6 +36,8 @@ static const struct option_row option_rows[] = {
     OPTION_ROWS_SEGMENT,
     {0, OPTION_NUMBER, "hours", "N", AT(hours), 1, HOURS_MAX,
      "the last N hours, with the current one (default: 24)"},
+    {0, OPTION_TEXT, "server", "ADDRESS[:PORT]", AT(server), 0, 0,
+     "look MX hosts up at this name server (default: those of /etc/resolv.conf)"},
     {'j', OPTION_FLAG, "json", NULL, AT(json), 0, 0, "print one JSON object"},
     OPTION_ROW_HELP,
 };
@@ -176,37 +183,119 @@ static void print_hourly_history(const json_t *counter) {
         printf("%s  ", text_local_time(field_number(hour, "at"), "%Y-%m-%d %H:%M").text);
         print_history_row(hour);
     }
+}
+
+/* A single counter gets no heading, but a note if its name does not show why it fits. */
+static void print_hours_of_each(const json_t *answer, const char *name) {
+    const json_t *counters = json_object_get(answer, "counters");
+    size_t i;
+    const json_t *counter;
+
+    json_array_foreach(counters, i, counter) {
+        if (i > 0) {
+            putchar('\n');
+        }
+        if (json_array_size(counters) > 1) {
+            print_line(stdout, "%s", field_text(counter, "name"));
+        } else if (strcasestr(field_text(counter, "name"), name) == NULL) {
+            print_line(stderr, "note: this is %s", field_text(counter, "name"));
+        }
+        print_hourly_history(counter);
+    }
+    if (field_is_true(answer, "more")) {
+        puts("More counters fit that name. 'slotshare history' lists all.");
+    }
     print_legend();
 }
 
-/* Ask for the history of a counter, or of all if `counter` is "". Operators may leave out the
- * scope and the option of its name, so try each prefix with each suffix until the bridge knows
- * the name: first all scopes for open connections, and then for each rate limit. *answer is the
- * last answer, and must be NULL at first. */
-static int ask_bridge_for_history(const struct command *self, const struct bridge_client *client,
-                                  int64_t hours, const char *counter, json_t **answer) {
-    static const char *const scopes[] = {"", "host:", "domain:", "limit:"};
-    enum { SCOPES = ARRAY_SIZE(scopes) };
+/* @param counter  "": all, without their hours */
+static int ask_for_history(const struct settings *settings, const char *counter, json_t **answer) {
+    return ask_bridge(&settings->client,
+                      json_pack("{s:s, s:I, s:o}", "command", "history", "hours",
+                                (json_int_t)settings->hours, "counter",
+                                text_to_json_string(counter)),
+                      answer);
+}
 
-    for (size_t attempt = 0; attempt < (size_t)SCOPES * CONF_OPTIONS; attempt++) {
-        const char *prefix = scopes[attempt % SCOPES];
-        const char *suffix = name_option[attempt / SCOPES].suffix;
-        json_t *request = json_pack("{s:s, s:I, s:s++}", "command", "history", "hours",
-                                    (json_int_t)hours, "counter", prefix, counter, suffix);
-        if (request == NULL) {
-            return command_print_usage_error(self, "COUNTER is not plain text (UTF-8)");
+static enum name_fit best_fit(const struct typed_name *typed, const struct mx_list *mx,
+                              const char *counter) {
+    enum name_fit best = typed_name_fit(typed, /* mx_host = */ NULL, counter);
+
+    for (size_t i = 0; best == FIT_NONE && i < mx->count; i++) {
+        best = typed_name_fit(typed, mx->host[i].name, counter);
+    }
+    return best;
+}
+
+/* Append their names, those of open connections first. */
+static void append_counters_with_fit(const struct typed_name *typed, const struct mx_list *mx,
+                                     const json_t *counters, enum name_fit fit, json_t *found) {
+    size_t after_connections = json_array_size(found);
+    size_t i;
+    json_t *counter;
+
+    json_array_foreach(counters, i, counter) {
+        const char *name = field_text(counter, "name");
+        struct name_parts parts;
+        if (best_fit(typed, mx, name) != fit) {
+            continue;
         }
 
-        json_decref(*answer);
-        *answer = NULL;
-        const int status = ask_bridge(client, request, answer);
-        const bool is_found =
-            *counter == '\0' || json_array_size(json_object_get(*answer, "counters")) > 0;
-        if (is_found || status != EX_OK) {
-            return status;
+        const bool is_open = name_split_counter(name, &parts) && parts.option == CONF_OPEN;
+        const size_t place = is_open ? after_connections++ : json_array_size(found);
+        (void)json_array_insert(found, place, json_object_get(counter, "name"));
+    }
+}
+
+/* Return the names of the counters that fit a name, the most exact first. */
+static json_t *find_counters(const struct settings *settings, const char *name,
+                             const json_t *counters) {
+    struct conf *conf = config_read_in_force(&settings->client);
+    struct conf *providers = providers_load_list();
+    struct mx_list mx = {.count = 0};
+    struct typed_name typed;
+    json_t *found = json_array();
+
+    typed_name_read(name, conf, providers, &typed);
+    if (!typed.is_counter && *typed.section == '\0' && strchr(typed.receiver, '.') != NULL &&
+        name_is_valid_host(typed.receiver) && conf != NULL && config_has_limits_by_host(conf)) {
+        (void)mx_look_up(settings->client.program, typed.receiver, settings->server, &mx);
+    }
+
+    for (enum name_fit fit = FIT_WHOLE; fit > FIT_NONE; fit--) {
+        append_counters_with_fit(&typed, &mx, counters, fit, found);
+        if (fit == FIT_WHOLE && json_array_size(found) > 0) {
+            break;
         }
     }
-    return EX_OK;
+    if (json_array_size(found) == 0) {
+        fputs(mx.error, stderr);
+    }
+
+    free(mx.host);
+    conf_free(providers);
+    conf_free(conf);
+    return found;
+}
+
+/* Replace the counters of the answer by those that fit a name, with their hours. */
+static int narrow_to_name(const struct settings *settings, const char *name, json_t *answer) {
+    json_t *counters = json_object_get(answer, "counters");
+    json_t *found = find_counters(settings, name, counters);
+    int status = EX_OK;
+
+    (void)json_array_clear(counters);
+    for (size_t i = 0; status == EX_OK && i < json_array_size(found) && i < FOUND_MAX; i++) {
+        json_t *hours = NULL;
+        status = ask_for_history(settings, json_string_value(json_array_get(found, i)), &hours);
+        (void)json_array_extend(counters, json_object_get(hours, "counters"));
+        json_decref(hours);
+    }
+    if (json_array_size(found) > FOUND_MAX) {
+        (void)json_object_set_new(answer, "more", json_true());
+    }
+    json_decref(found);
+    return status;
 }
 
 static int run_history(const struct command *self, int argc, char **argv) {
@@ -223,8 +312,12 @@ static int run_history(const struct command *self, int argc, char **argv) {
         return EX_UNAVAILABLE;
     }
 
-    int status = ask_bridge_for_history(self, &settings.client, settings.hours, counter, &answer);
+    int status = ask_for_history(&settings, "", &answer);
+    if (status == EX_OK && *counter != '\0') {
+        status = narrow_to_name(&settings, counter, answer);
+    }
     if (status != EX_OK) {
+        json_decref(answer);
         return status;
     }
     if (settings.json) {
@@ -235,7 +328,7 @@ static int run_history(const struct command *self, int argc, char **argv) {
     if (*counter == '\0') {
         print_counters(answer);
     } else if (found != NULL) {
-        print_hourly_history(found);
+        print_hours_of_each(answer, counter);
     } else {
         fprintf(stderr, "%s: no limit of this name was used; 'slotshare history' lists all\n",
                 self->program);
@@ -257,7 +350,7 @@ const struct command command_history = {
         "the longest wait on any host, and how long the limit was full or held mail back.\n"
         "With COUNTER, the same for each hour. The most delayed come first, so that you see\n"
         "which limits delay mail, and which are never reached. COUNTER can also be the name\n"
-        "of a host, a domain or a [limit].\n"
+        "of a [limit], a provider, a domain or an MX host. That shows up to 8 of its counters.\n"
         "\n"
         "The bridge keeps a week of this host, for 1000 limits. It stores that every five\n"
         "minutes, and when it ends. The time without a bridge does not count as full. Rate\n"
@@ -265,7 +358,7 @@ const struct command command_history = {
         "\n"
         "JSON: since (seconds since 1970), and counters, an array of name, limit, sent, refused,\n"
         "longest_wait_ms and full_s. With COUNTER also hours, an array of the same and at, the\n"
-        "time when the hour began.",
+        "time when the hour began; and more, if further counters fit.",
     .options = option_rows,
     .operands = "<name>",
     .exits = "  0      printed\n"

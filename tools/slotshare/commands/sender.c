@@ -9,7 +9,7 @@
 #include <sysexits.h>
 
 #include "base/macros.h"
-#include "conf/check/senders.h"
+#include "conf/check/typed_name.h"
 #include "shm/monitor/sender_view.h"
 #include "shm/monitor/senders/title.h"
 #include "shm/monitor/sentence.h"
@@ -193,8 +193,8 @@ static int run_sender(const struct command *self, int argc, char **argv) {
     struct settings settings = {.json = false};
     const int first = command_parse_or_exit(self, argc, argv, &settings);
     const char *name = first < argc ? argv[first] : NULL;
-    struct typed_sender typed;
-    if (argc - first > 1 || (name != NULL && !typed_sender_parse(name, &typed))) {
+    struct typed_name typed;
+    if (argc - first > 1 || (name != NULL && !typed_name_read_sender(name, &typed))) {
         return command_print_usage_error(self, "takes the NAME of one sender, or *@DOMAIN");
     }
 
@@ -209,7 +209,8 @@ static int run_sender(const struct command *self, int argc, char **argv) {
 
     char error[ERROR_TEXT_SIZE];
     const struct sender_source source = {settings.client.name, settings.client.directory};
-    json_t *answer = name != NULL ? sender_view_json(&source, name, error, sizeof error)
+    json_t *answer = name != NULL ? sender_search_json(&source, name, /* wants_all = */ false,
+                                                       error, sizeof error)
                                   : sender_list_json(&source, "", error, sizeof error);
     if (answer == NULL) {
         print_line(stderr, "%s: %s", self->program, error);
@@ -252,12 +253,13 @@ const struct command command_sender = {
         "JSON: senders, an array; more: the list is cut; gaps, an array of host, text and cause\n"
         "(no-bridge, silent, starting, table-full). With NAME also matches, an array as senders.\n"
         "A sender has sender, kind (login, address, user, domain), title, hosts and limits. With\n"
-        "NAME also seen (some of its mail counts or waits), remark, pauses (pause, until, user,\n"
-        "reason, text, command), queue (held, shared, text, warning) and results (accepted,\n"
-        "rejected, unknown, is_complete, text). A limit has counter, section, unit, seconds,\n"
-        "limit, used, left, set_aside, is_complete (false: more can be used), more_at, hosts,\n"
-        "shared, per_node, observed, file_limit, cause, until, text, notes and command. Times\n"
-        "are in seconds since 1970, and what is not known is null or absent.",
+        "NAME also seen (some of its mail counts or waits), known (seen, or a limit, an override\n"
+        "or a pause names it), remark, pauses (pause, until, user, reason, text, command), queue\n"
+        "(held, shared, text, warning) and results (accepted, rejected, unknown, is_complete,\n"
+        "text). A limit has counter, section, unit, seconds, limit, used, left, set_aside,\n"
+        "is_complete (false: more can be used), more_at, hosts, shared, per_node, observed,\n"
+        "file_limit, cause, until, text, notes and command. Times are in seconds since 1970, and\n"
+        "what is not known is null or absent.",
     .options = option_rows,
     .operands = "<name>",
     .exits = "  0      printed, also if nothing is known of NAME\n"

@@ -132,6 +132,10 @@ const json_t *explain_find_sender_at_limit(const struct findings *facts, slotsha
 void explain_choose_sender(const struct bridge_client *client, const char *text,
                            char identity[SLOTSHARE_BINDING_MAX + 1]);
 
+/** Return whether the operand is a sender that is known, and no section, binding or receiver. */
+bool explain_operand_is_sender(const struct bridge_client *client, const struct snapshot *snapshot,
+                               const struct typed_name *typed);
+
 /** Return this host's mail in the row of a counter, added up over all source addresses. */
 struct mail_figures explain_mail_of_this_host(const struct findings *facts, const char *counter);
 

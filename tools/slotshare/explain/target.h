@@ -4,6 +4,7 @@
  * Resolve the operand of `slotshare explain`, which can be a domain, an MX host, a counter, a limit
  * or a binding, to the connection or counter that matters most.
  */
+#include "conf/check/typed_name.h"
 #include "shm/monitor/snapshot.h"
 #include "tools/slotshare/commands.h"
 #include "tools/slotshare/limit_source.h"
@@ -27,20 +28,16 @@ struct target {
     char counter[SLOTSHARE_COUNTER_MAX + 1];
 };
 
-/** Return whether the text is the whole name of a counter, or the value of one of its parts. For
- * example, "limit:each,sender:bob" has "each" and "bob". */
-bool counter_name_has_part(const char *counter, const char *text);
-
 /**
  * Find what the text names.
  *
  * @param snapshot  of all counters, including idle ones; NULL: the limits are from a file
- * @param conf      the file, for limits that have counted nothing; NULL: not known
+ * @param typed     the operand, with the file, for limits that have counted nothing
  * @param binding   with its sender, if any; "", or only a sender: any binding
  * @param server    name server, as for mx_look_up()
  * @param out       free() its mx.host in any case
  * @return the exit status; other than EX_OK: after a message
  */
 int target_find(const char *program, const struct limits *limits, const struct snapshot *snapshot,
-                const struct conf *conf, const char *text, const char *binding, const char *server,
+                const struct typed_name *typed, const char *binding, const char *server,
                 struct target *out);

@@ -2,9 +2,9 @@
 /*
  * slotshare explain: find the counter that the operand names.
  *
- * The operand, out->text, can be the name of a counter, a part of such a name, or the name of a
- * section of the file. If it fits several counters, the most urgent one is chosen. A snapshot of
- * NULL means that the limits are from a file, and have no usage.
+ * The operand can be the name of a counter, a part of such a name, or the name of a section of the
+ * file or of a provider. Of the counters that it fits best, the most urgent one is chosen. A
+ * snapshot of NULL means that the limits are from a file, and have no usage.
  */
 #include "tools/slotshare/explain/target_counter.h"
 
@@ -14,26 +14,6 @@
 #include "conf/base/name.h"
 #include "conf/base/parser.h"
 #include "conf/base/sender.h"
-
-bool counter_name_has_part(const char *counter, const char *text) {
-    const size_t length = strlen(text);
-    if (strcmp(counter, text) == 0) {
-        return true;
-    }
-
-    for (const char *part = counter; part != NULL; part = strchr(part, ',')) {
-        const size_t comma_length = *part == ',' ? 1 : 0;
-        part += comma_length;
-
-        /* A part is "KIND:VALUE", and ends at a comma. */
-        const char *colon = strchr(part, ':');
-        const char *value = colon != NULL ? colon + 1 : part;
-        if (strncmp(value, text, length) == 0 && (value[length] == ',' || value[length] == '\0')) {
-            return true;
-        }
-    }
-    return false;
-}
 
 /* Return the urgency of a counter. Among counters with waiting mail, the longest wait counts
  * most. The divisor is the share plus 1, because a share can be 0. */
@@ -45,20 +25,21 @@ static int64_t counter_urgency(const struct slotshare_counter_stat *stat) {
     return of_waiters + URGENCY_IDLE + (int64_t)stat->in_use * PER_MILLE / (stat->share + 1);
 }
 
-bool find_most_relevant_counter(const struct snapshot *snapshot, struct target *out) {
-    if (snapshot == NULL) {
-        return false;
-    }
-
+enum name_fit find_most_relevant_counter(const struct snapshot *snapshot,
+                                         const struct typed_name *typed, struct target *out) {
+    enum name_fit best = FIT_NONE;
     int64_t highest = URGENCY_NO_CANDIDATE;
-    for (size_t i = 0; i < snapshot->counters; i++) {
+
+    for (size_t i = 0; snapshot != NULL && i < snapshot->counters; i++) {
         const struct slotshare_counter_stat *stat = &snapshot->counter[i].stat;
-        if (counter_urgency(stat) > highest && counter_name_has_part(stat->name, out->text)) {
+        const enum name_fit fit = typed_name_fit(typed, /* mx_host = */ NULL, stat->name);
+        if (fit > FIT_COVERED && (fit > best || (fit == best && counter_urgency(stat) > highest))) {
+            best = fit;
             highest = counter_urgency(stat);
             memcpy(out->counter, stat->name, sizeof out->counter);
         }
     }
-    return highest >= 0;
+    return best;
 }
 
 /* Write a name that a section covers.
@@ -118,10 +99,6 @@ static bool find_counter_of_example(const struct limits *limits, const struct co
  * @return false: there is none */
 static bool find_section_without_counter(const struct limits *limits, const struct conf *conf,
                                          const char *name, struct target *out) {
-    if (conf == NULL) {
-        return false;
-    }
-
     const struct conf_limit *lowest = NULL;
     for (size_t i = 0; i < conf->limits; i++) {
         const struct conf_limit *limit = &conf->limit[i];
@@ -136,23 +113,28 @@ static bool find_section_without_counter(const struct limits *limits, const stru
 }
 
 bool find_named_counter(const struct limits *limits, const struct snapshot *snapshot,
-                        const struct conf *conf, struct target *out) {
+                        const struct typed_name *typed, struct target *out) {
     struct slotshare_explanation why;
-    const bool has_counter = find_most_relevant_counter(snapshot, out);
+    const enum name_fit fit = find_most_relevant_counter(snapshot, typed, out);
+    const bool has_counter =
+        fit >= FIT_PART || (fit != FIT_NONE && (typed->is_counter || *typed->section == '\0'));
     if (has_counter && limits_explain(limits, NULL, out->counter, &why) == SLOTSHARE_OK) {
         return true;
     }
 
     /* The counter of a [limit] need not exist on this host, and a row lacks its suffix. */
-    struct name_parts parts;
-    const bool is_of_limit = name_split_counter(out->text, &parts) && parts.limit != NULL;
-    if (is_of_limit && limits_explain(limits, NULL, out->text, &why) == SLOTSHARE_OK) {
+    char counter[SLOTSHARE_COUNTER_MAX + 1];
+    const bool is_of_limit = typed->is_counter && typed->counter.limit != NULL;
+    if (is_of_limit && name_join_counter(&typed->counter, counter) &&
+        limits_explain(limits, NULL, counter, &why) == SLOTSHARE_OK) {
         memcpy(out->counter, why.counter[0].counter, sizeof out->counter);
         return true;
     }
 
-    const bool is_whole_limit = is_of_limit && !connection_has_any_name(&parts.connection);
-    if (find_section_without_counter(limits, conf, is_whole_limit ? parts.limit : out->text, out)) {
+    const bool is_section =
+        !typed->is_counter || !connection_has_any_name(&typed->counter.connection);
+    if (is_section && *typed->section != '\0' &&
+        find_section_without_counter(limits, typed->conf, typed->section, out)) {
         return true;
     }
     return has_counter; /* a former counter, which is still in out->counter */

@@ -13,11 +13,12 @@ enum {
 };
 #define URGENCY_REFUSED (INT64_C(1) << 40)
 
-/** Set out->counter to the most urgent counter that has out->text as a part of its name.
- * @return false: there is none */
-bool find_most_relevant_counter(const struct snapshot *snapshot, struct target *out);
+/** Set out->counter to the most urgent of the counters that a name fits best. One that only covers
+ * it as a receiver is left out. @return how it fits */
+enum name_fit find_most_relevant_counter(const struct snapshot *snapshot,
+                                         const struct typed_name *typed, struct target *out);
 
 /** Find a counter by the name of a part or a section. After a change of count_per, the former
  * counters of a limit remain for a while, so prefer one that the rules still know. */
 bool find_named_counter(const struct limits *limits, const struct snapshot *snapshot,
-                        const struct conf *conf, struct target *out);
+                        const struct typed_name *typed, struct target *out);

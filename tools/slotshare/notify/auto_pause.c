@@ -15,7 +15,7 @@
 #include "base/time_units.h"
 #include "conf/base/name.h"
 #include "conf/base/parser.h"
-#include "conf/check/senders.h"
+#include "conf/check/typed_name.h"
 #include "conf/overrides/pause_name.h"
 #include "include/private/pauses.h"
 #include "shm/monitor/senders/title.h"
@@ -39,18 +39,19 @@ struct suspect {
 /* @return false: it is neither a login nor a local user */
 static bool suspect_init(struct suspect *out, const char *name) {
     const enum sender_kind kind = sender_kind_of(name);
-    struct typed_sender typed;
+    struct typed_name typed;
 
     (void)snprintf(out->name, sizeof out->name, "%s", name);
     (void)snprintf(out->option, sizeof out->option, "%s%s", kind == SENDER_LOGIN ? TYPED_LOGIN : "",
                    out->name);
-    if ((kind != SENDER_LOGIN && kind != SENDER_USER) || !typed_sender_parse(out->option, &typed)) {
+    if ((kind != SENDER_LOGIN && kind != SENDER_USER) ||
+        !typed_name_read_sender(out->option, &typed)) {
         return false;
     }
 
     memcpy(out->with_uid, out->name, sizeof out->with_uid);
     if (kind == SENDER_USER) {
-        typed_sender_name_other(&typed, out->with_uid);
+        memcpy(out->with_uid, typed.sender[0].here, sizeof out->with_uid);
     }
     return true;
 }

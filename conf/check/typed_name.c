@@ -1,0 +1,417 @@
+/* SPDX-License-Identifier: MIT */
+/* Read a name that an operator has typed: see typed_name.h. */
+#include "conf/check/typed_name.h"
+
+#include <string.h>
+#include <strings.h>
+
+#include "conf/base/address_name.h"
+#include "conf/base/local_user.h"
+#include "conf/base/parser.h"
+#include "conf/base/passwd_file.h"
+
+#define BLANKS " \t\r\n"
+
+static bool has_prefix(const char *text, const char *prefix) {
+    return strncasecmp(text, prefix, strlen(prefix)) == 0;
+}
+
+/* ---- senders ---- */
+
+/* @param name  "", or one that the list has: do nothing */
+static void add_sender(struct typed_name *out, const char *name, bool is_unlikely) {
+    if (*name == '\0' || out->senders == TYPED_SENDERS_MAX) {
+        return;
+    }
+    for (size_t i = 0; i < out->senders; i++) {
+        if (strcmp(out->sender[i].name, name) == 0) {
+            return;
+        }
+    }
+
+    struct typed_sender *added = &out->sender[out->senders++];
+    *added = (struct typed_sender){.kind = sender_kind_of(name), .is_unlikely = is_unlikely};
+    const bool has_number = added->kind == SENDER_USER && *out->number != '\0';
+    (void)stpcpy(added->name, name);
+    (void)stpcpy(added->here, has_number ? out->number : name);
+    local_user_add_name(added->here);
+}
+
+/* Counters show a name in lower case, so accept any case. @return false: there is no such user */
+static bool set_user_by_name(struct typed_name *out, const char *name) {
+    struct passwd_user user;
+    const long number =
+        passwd_file_find_name(name, &user) ? (long)user.number : sender_find_user(name);
+    if (number < 0) {
+        return false;
+    }
+
+    char named[SLOTSHARE_SENDER_MAX + 1];
+    (void)snprintf(out->number, sizeof out->number, USER_PREFIX "%ld", number);
+    memcpy(named, out->number, sizeof named);
+    local_user_add_name(named);
+    memcpy(out->other, sender_forms(named).counted, sizeof out->other);
+    return true;
+}
+
+/* Add the login and the address, or the pattern, in each other spelling. */
+static void add_other_spellings(struct typed_name *out) {
+    for (enum spelling spelling = 0; spelling < SPELLINGS; spelling++) {
+        char buffer[SPELLING_BYTES];
+        char name[SLOTSHARE_SENDER_MAX + 1];
+        const char *text = spelling_of_sender(out->bare, spelling, buffer);
+        const bool is_escaped = spelling >= SPELLING_ESCAPED;
+        if (text != buffer || name_normalize_listed_sender(text, name) <= 0) {
+            continue;
+        }
+
+        if (*out->login != '\0' || name_is_sender_pattern(out->other)) {
+            add_sender(out, name, /* is_unlikely = */ is_escaped);
+        }
+        if (sender_is_address(out->other) && !is_escaped) {
+            address_name_as_sender(text, SRS_ANY, /* is_forwarded = */ false, name);
+            add_sender(out, name, /* is_unlikely = */ false);
+        }
+    }
+}
+
+static void add_user_of_other_hosts(struct typed_name *out) {
+    char user[SLOTSHARE_SENDER_MAX + 1];
+    const int length = snprintf(user, sizeof user, USER_PREFIX "%s", out->login);
+
+    if (length < (int)sizeof user && sender_names_user(user)) {
+        add_sender(out, user, /* is_unlikely = */ true);
+    }
+}
+
+/* Set `other` and `envelope`. @param name  out->text, normalized */
+static void read_other_sender(struct typed_name *out, const char *name) {
+    const enum sender_kind kind = sender_kind_of(name);
+    char respelled[SPELLING_BYTES];
+
+    if (kind == SENDER_ADDRESS || kind == SENDER_USER) {
+        out->bare = strchr(out->text, ':') + 1;
+    }
+
+    if (kind == SENDER_DOMAIN) {
+        const char *ascii = spelling_of_sender(out->text, SPELLING_ASCII, respelled);
+        (void)stpcpy(out->other, name);
+        if (name_normalize_listed_sender(ascii, out->envelope) <= 0) {
+            (void)stpcpy(out->envelope, name);
+        }
+    } else if (kind != SENDER_USER && strchr(out->text, '@') != NULL) {
+        address_name_as_sender(out->bare, SRS_ANY, /* is_forwarded = */ false, out->other);
+        address_name(out->bare, out->envelope);
+    } else if (kind == SENDER_LOGIN) {
+        (void)set_user_by_name(out, out->bare);
+    } else if (!sender_names_user(out->text)) {
+        memcpy(out->other, sender_forms(name).counted, sizeof out->other);
+    } else if (!set_user_by_name(out, out->bare)) {
+        (void)stpcpy(out->other, name);
+        out->is_unknown_user = true;
+    }
+}
+
+/* Return "Bob <bob@a.example>" as bob@a.example, and "@a.example" as *@a.example. */
+static const char *rewrite_usual_forms(const char *text, char buffer[SPELLING_BYTES]) {
+    const size_t length = strlen(text);
+    const char *bracket = strchr(text, '<');
+
+    if (length + 1 >= SPELLING_BYTES) {
+        return text;
+    }
+    if (*text == '@') {
+        (void)stpcpy(stpcpy(buffer, "*"), text);
+        return buffer;
+    }
+    if (bracket != NULL && text[length - 1] == '>' && strchr(bracket, '@') != NULL) {
+        stpcpy(buffer, bracket + 1)[-1] = '\0';
+        return buffer;
+    }
+    return text;
+}
+
+/* Taken for one login, such a list would match no mail. */
+static bool is_list_of_addresses(const char *text) {
+    return strpbrk(text, "," BLANKS) != NULL && strchr(text, '@') != strrchr(text, '@');
+}
+
+static void read_senders(struct typed_name *out, const char *text) {
+    char name[SLOTSHARE_SENDER_MAX + 1];
+    const bool is_only_login = has_prefix(text, TYPED_LOGIN);
+
+    out->is_by_address = has_prefix(text, TYPED_ADDRESS) && strchr(text, '@') != NULL;
+    if (out->is_by_address) {
+        text += strlen(TYPED_ADDRESS);
+    }
+    out->text = is_only_login ? text : rewrite_usual_forms(text, out->rewritten);
+    out->bare = is_only_login ? text + strlen(TYPED_LOGIN) : out->text;
+    if (name_normalize_listed_sender(out->bare, name) <= 0) {
+        return;
+    }
+
+    const bool is_login = sender_kind_of(name) == SENDER_LOGIN;
+    if (is_only_login ? !is_login : is_list_of_addresses(out->text)) {
+        return;
+    }
+    if (is_login) {
+        memcpy(out->login, name, sizeof name);
+    }
+    if (!is_only_login) {
+        read_other_sender(out, name);
+    }
+
+    add_sender(out, out->login, /* is_unlikely = */ false);
+    add_sender(out, out->other, /* is_unlikely = */ false);
+    add_other_spellings(out);
+    if (!is_only_login && *out->other == '\0') {
+        add_user_of_other_hosts(out);
+    }
+
+    /* A program can pass "Bob <bob@a.example>" as its sender. */
+    const bool has_display_name = out->text != text && *text != '<' && *text != '@';
+    if (has_display_name && is_login && name_normalize_listed_sender(text, name) > 0) {
+        add_sender(out, name, /* is_unlikely = */ true);
+    }
+}
+
+/* ---- sections and receivers ---- */
+
+static bool is_named_section(const struct conf_limit *limit, const char *name) {
+    return (limit->scope == SLOTSHARE_SCOPE_LIMIT || limit->scope == SLOTSHARE_SCOPE_BINDING) &&
+           strcasecmp(limit->binding, name) == 0;
+}
+
+/* @param conf  can be NULL */
+static const struct conf_limit *find_limit(const struct conf *conf, const char *name) {
+    for (size_t i = 0; conf != NULL && i < conf->limits; i++) {
+        if (conf->limit[i].scope == SLOTSHARE_SCOPE_LIMIT &&
+            strcmp(conf->limit[i].binding, name) == 0) {
+            return &conf->limit[i];
+        }
+    }
+    return NULL;
+}
+
+static void read_section(struct typed_name *out, const char *name) {
+    for (size_t i = 0; out->conf != NULL && i < out->conf->limits; i++) {
+        const struct conf_limit *limit = &out->conf->limit[i];
+        if (!is_named_section(limit, name)) {
+            continue;
+        }
+
+        const bool is_exact = strcmp(limit->binding, name) == 0;
+        const bool is_another = *out->section != '\0' && strcmp(out->section, limit->binding) != 0;
+        out->fits_several_sections = !is_exact && (out->fits_several_sections || is_another);
+        out->section = limit->binding;
+        if (is_exact) {
+            break;
+        }
+    }
+
+    if (out->fits_several_sections) {
+        out->section = "";
+    }
+    out->limit = find_limit(out->conf, out->section);
+}
+
+static void read_receiver(struct typed_name *out, const char *name) {
+    if (strchr(name, '@') != NULL ||
+        name_normalize_domain(name, out->receiver, SLOTSHARE_DOMAIN_MAX) < 0) {
+        *out->receiver = '\0';
+    }
+}
+
+/* Read each part of out->counter as if it were typed alone. */
+static void read_parts_of_counter(struct typed_name *out) {
+    struct slotshare_connection *names = &out->counter.connection;
+    const char **receiver = names->host != NULL ? &names->host : &names->domain;
+
+    if (out->counter.limit != NULL) {
+        read_section(out, out->counter.limit);
+    }
+    if (out->limit != NULL) {
+        out->counter.limit = out->section;
+    }
+
+    if (*receiver != NULL) {
+        read_receiver(out, *receiver);
+    }
+    if (*out->receiver != '\0') {
+        *receiver = out->receiver;
+    }
+}
+
+static const char *trim(const char *text, char buffer[SPELLING_BYTES]) {
+    const char *start = text + strspn(text, BLANKS);
+    size_t length = strlen(start);
+
+    while (length > 0 && strchr(BLANKS, start[length - 1]) != NULL) {
+        length--;
+    }
+    if (length >= SPELLING_BYTES || has_prefix(text, TYPED_LOGIN)) {
+        return text;
+    }
+    *(char *)mempcpy(buffer, start, length) = '\0';
+    return buffer;
+}
+
+void typed_name_read(const char *text, const struct conf *conf, const struct conf *providers,
+                     struct typed_name *out) {
+    *out = (struct typed_name){.section = "", .conf = conf, .providers = providers};
+    out->whole = text = trim(text, out->trimmed);
+
+    const bool has_parts = name_split_counter(text, &out->counter);
+    const char *identity = out->counter.connection.binding;
+    const bool is_of_sender =
+        has_parts && out->counter.limit != NULL && identity != NULL && *identity == ',';
+    read_senders(out, is_of_sender ? identity + 1 : text);
+
+    out->is_counter =
+        is_of_sender || (has_parts && !out->is_by_address && strchr(text, ':') != NULL);
+    if (out->is_counter) {
+        read_parts_of_counter(out);
+        return;
+    }
+
+    read_section(out, text);
+    read_receiver(out, *text == '@' ? text + 1 : text);
+    out->provider = find_limit(providers, out->receiver);
+}
+
+bool typed_name_read_sender(const char *text, struct typed_name *out) {
+    typed_name_read(text, /* conf = */ NULL, /* providers = */ NULL, out);
+    return out->senders > 0;
+}
+
+bool typed_name_is_only_sender(const struct typed_name *typed) {
+    const bool is_prefixed = typed->bare != typed->text;
+    const bool is_address = strchr(typed->whole, '@') != NULL && *typed->receiver == '\0';
+
+    return !typed->is_counter && *typed->section == '\0' && (is_prefixed || is_address);
+}
+
+/* ---- counters ---- */
+
+static bool section_covers(const struct conf *conf, const struct conf_limit *limit,
+                           const char *domain, const char *host) {
+    const bool names_receiver = *limit->name != '\0' || (limit->listed & CONF_PART_RECEIVER) != 0;
+    return names_receiver && section_matches_name(conf, limit, PART_DOMAIN, domain) &&
+           section_matches_name(conf, limit, PART_HOST, host);
+}
+
+bool typed_name_is_listed_receiver(const struct typed_name *typed) {
+    for (size_t i = 0; typed->conf != NULL && i < typed->conf->limits; i++) {
+        if (section_covers(typed->conf, &typed->conf->limit[i], typed->receiver, typed->receiver)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+bool typed_name_means_sender(const struct typed_name *typed, const char *sender) {
+    for (size_t i = 0; i < typed->senders; i++) {
+        const struct typed_sender *meant = &typed->sender[i];
+        if (strcmp(meant->name, sender) == 0 ||
+            (meant->kind == SENDER_USER &&
+             strcmp(sender_forms(meant->here).counted, sender) == 0)) {
+            return true;
+        }
+    }
+    return *sender != '\0' && strcmp(typed->number, sender) == 0;
+}
+
+static bool is_same_part(const char *part, const char *name) {
+    return part != NULL && strcmp(part, name) == 0;
+}
+
+static bool is_left_out_or_same(const char *typed, const char *part) {
+    return typed == NULL || is_same_part(part, typed);
+}
+
+/* A typed counter can leave out parts, and the unit. */
+static enum name_fit fit_of_typed_counter(const struct typed_name *typed,
+                                          const struct name_parts *counter) {
+    const struct name_parts *wanted = &typed->counter;
+    const struct slotshare_connection *names = &counter->connection;
+
+    if (!is_left_out_or_same(wanted->limit, counter->limit) ||
+        !is_left_out_or_same(wanted->connection.domain, names->domain) ||
+        !is_left_out_or_same(wanted->connection.host, names->host) ||
+        (wanted->option != CONF_OPEN && wanted->option != counter->option)) {
+        return FIT_NONE;
+    }
+    if (is_left_out_or_same(wanted->connection.binding, names->binding)) {
+        return FIT_PART;
+    }
+    return typed_name_means_sender(typed, identity_split(names->binding).sender) ? FIT_SENDER
+                                                                                 : FIT_NONE;
+}
+
+bool typed_name_means_section(const struct typed_name *typed, const char *part) {
+    if (*typed->section != '\0') {
+        return is_same_part(part, typed->section);
+    }
+    return part != NULL && *part != '\0' && strcasecmp(part, typed->whole) == 0;
+}
+
+static bool provider_lists(const struct typed_name *typed, uint8_t part, const char *name) {
+    return typed->provider != NULL && name != NULL &&
+           section_lists_name(typed->providers, typed->provider, part, name);
+}
+
+static bool counter_covers(const struct typed_name *typed, const struct name_parts *counter,
+                           const char *host) {
+    const struct slotshare_connection *names = &counter->connection;
+
+    if ((names->domain != NULL && !name_pattern_covers(names->domain, typed->receiver)) ||
+        (names->host != NULL && !name_pattern_covers(names->host, host))) {
+        return false;
+    }
+    if (names->domain != NULL || names->host != NULL) {
+        return true;
+    }
+
+    const struct conf_limit *limit =
+        counter->limit != NULL ? find_limit(typed->conf, counter->limit) : NULL;
+    return limit != NULL && section_covers(typed->conf, limit, typed->receiver, host);
+}
+
+enum name_fit typed_name_fit(const struct typed_name *typed, const char *mx_host,
+                             const char *counter) {
+    struct name_parts parts;
+    const struct slotshare_connection *names = &parts.connection;
+
+    if (strcmp(typed->whole, counter) == 0) {
+        return FIT_WHOLE;
+    }
+    if (!name_split_counter(counter, &parts)) {
+        return FIT_NONE;
+    }
+    if (typed->is_counter) {
+        return fit_of_typed_counter(typed, &parts);
+    }
+
+    const struct identity from = identity_split(names->binding);
+    const bool has_receiver = *typed->receiver != '\0';
+    const bool is_global = has_prefix(counter, "global");
+    if (typed_name_means_section(typed, is_global ? "global" : parts.limit) ||
+        typed_name_means_section(typed, from.binding)) {
+        return FIT_PART;
+    }
+    if (has_receiver && (is_same_part(names->domain, typed->receiver) ||
+                         is_same_part(names->host, typed->receiver) ||
+                         is_same_part(from.address, typed->receiver))) {
+        return FIT_PART;
+    }
+    if (*from.sender != '\0') {
+        return typed_name_means_sender(typed, from.sender) ? FIT_SENDER : FIT_NONE;
+    }
+    if (provider_lists(typed, CONF_PART_HOST, names->host) ||
+        provider_lists(typed, CONF_PART_DOMAIN, names->domain)) {
+        return FIT_PROVIDER;
+    }
+
+    const char *host = mx_host != NULL ? mx_host : typed->receiver;
+    return has_receiver && counter_covers(typed, &parts, host) ? FIT_COVERED : FIT_NONE;
+}

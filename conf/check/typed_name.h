@@ -1,0 +1,107 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/**
+ * All that a name can mean which an operator has typed. Each command and the search of the status
+ * page read a name here, and then take the meanings that they have a use for.
+ *
+ *     typed                   login           other sender           also
+ *     web1                    web1            uid:web1               a section, a provider, a host
+ *     shop.example            shop.example    uid:shop.example       the same, and a domain
+ *     bob@a.example           bob@a.example   from:bob@a.example
+ *     Bob <bob@a.example>     the same
+ *     address:bob@a.example   the same
+ *     login:web1              web1
+ *     uid:web1, uid:1000                      that
+ *     from:bob+x@a.example                    from:bob@a.example
+ *     *@a.example                             that
+ *     @a.example                              *@a.example            the domain a.example
+ *     limit:each,sender:web1  as web1                                a counter
+ *
+ * Case matters only between sections whose names differ in nothing else. A sender is meant in each
+ * of its spellings (spelling.h). Nothing here looks at mail: sender_view.h knows who is in use.
+ */
+#include "conf/base/name.h"
+#include "conf/base/spelling.h"
+#include "conf/check/senders.h"
+
+#define TYPED_LOGIN "login:"
+#define TYPED_ADDRESS "address:"
+
+enum { TYPED_SENDERS_MAX = 2 * SPELLINGS + 2 };
+
+/** One of the senders that a name can mean. */
+struct typed_sender {
+    enum sender_kind kind;
+    char name[SLOTSHARE_SENDER_MAX + 1]; /**< as limits list it */
+    char here[SLOTSHARE_SENDER_MAX + 1]; /**< as slotshare_with_sender() names it on this host */
+    /** Mail has this name only in rare cases, as that of a user whom only another host has. */
+    bool is_unlikely;
+};
+
+/** It points into itself, so it cannot be copied. A text is "" if the name has no such meaning. */
+struct typed_name {
+    const char *text; /**< the sender as typed, but without blanks, brackets or TYPED_ADDRESS */
+    const char *bare; /**< the same without any prefix */
+
+    /* As a sender, in the spelling that was typed. */
+    char login[SLOTSHARE_SENDER_MAX + 1];
+    char other[SLOTSHARE_SENDER_MAX + 1];    /**< of local users, only one that this host has */
+    char envelope[SLOTSHARE_SENDER_MAX + 1]; /**< an address or pattern, as by address_name() */
+    char number[SLOTSHARE_SENDER_MAX + 1];   /**< uid:NUMBER here, if a user was typed by name */
+    bool is_by_address;                      /**< it had TYPED_ADDRESS */
+    bool is_unknown_user;                    /**< it is uid:NAME, and this host has no such user */
+
+    /** `login`, `other`, and then the rest. With none, it is not the name of a sender. */
+    struct typed_sender sender[TYPED_SENDERS_MAX];
+    size_t senders;
+
+    char receiver[SLOTSHARE_DOMAIN_MAX + 1]; /**< a domain, an MX host or a pattern, normalized */
+    const char *section;               /**< a [limit] or a [binding], as the file spells its name */
+    bool fits_several_sections;        /**< they differ in case, and none is spelled as typed */
+    const struct conf_limit *limit;    /**< an option of `section`; NULL: that is no [limit] */
+    const struct conf_limit *provider; /**< in `providers`; NULL: none */
+
+    bool is_counter;
+    struct name_parts counter; /**< with `section` and `receiver` in place of what was typed */
+
+    const char *whole; /**< all that was typed, without the blanks around it */
+    const struct conf *conf, *providers;
+    char trimmed[SPELLING_BYTES], rewritten[SPELLING_BYTES];
+};
+
+/**
+ * Read a name. The arguments must last as long as `out`.
+ * @param conf       the limits; NULL: no section is wanted
+ * @param providers  from providers_load_list(); NULL: no provider is wanted
+ */
+void typed_name_read(const char *text, const struct conf *conf, const struct conf *providers,
+                     struct typed_name *out);
+
+/** As typed_name_read(), for only a sender. @return false: it is not the name of one */
+bool typed_name_read_sender(const char *text, struct typed_name *out);
+
+/** Return whether the name has the form of a sender and of nothing else, as an address has. */
+bool typed_name_is_only_sender(const struct typed_name *typed);
+
+/** @param part  the name of a [limit] or of a binding; can be NULL */
+bool typed_name_means_section(const struct typed_name *typed, const char *part);
+
+/** @param sender  as the name of a counter has it */
+bool typed_name_means_sender(const struct typed_name *typed, const char *sender);
+
+/** Return whether a section names its receiver, or has a pattern for that. */
+bool typed_name_is_listed_receiver(const struct typed_name *typed);
+
+/** How a name fits a counter. The higher, the more exactly. */
+enum name_fit {
+    FIT_NONE,
+    FIT_COVERED,  /**< the counter's section or pattern covers the receiver */
+    FIT_PROVIDER, /**< the provider lists the counter's receiver */
+    FIT_SENDER,   /**< the counter is of one of the senders */
+    FIT_PART,     /**< its name has the section, the binding, the address or the receiver */
+    FIT_WHOLE,
+};
+
+/** @param mx_host  one of the receiver's MX hosts; NULL: the receiver stands for a host, too */
+enum name_fit typed_name_fit(const struct typed_name *typed, const char *mx_host,
+                             const char *counter);
