@@ -1,7 +1,10 @@
 // SPDX-License-Identifier: MIT
 /* The overview, and the sections that other views share with it. The bridge gives the verdict: the page has no rules for that. */
 
-const titleOfHold = ({kind, what, about}) => kind === "stop" ? `STOPPED: mail ${nameOf(about).mail}` : what;
+function titleOfHold({kind, what, about, may_be_bypassed: isUnsure}) {
+  if (kind === "stop") return `STOPPED: mail ${nameOf(about).mail}`;
+  return isUnsure ? `Paused, unless a relay takes it: mail ${nameOf(about).mail}` : what;
+}
 
 function holdCard(hold) {
   const {rest, byRoute} = nameOf(hold.about);
@@ -24,7 +27,7 @@ function nodeTable({cluster, segment}) {
   return table("Hosts", ["host", "state", "#connections", "#slots wanted", "no contact with"], cluster.map(node => [
     node.name, [node.name, node.name === segment.node && make("span", {class: "quiet"}, " serves this page")],
     node.state === "down" ? make("b", {class: "critical"}, "down", node.since > 0 && ` since ${when(node.since)}`)
-      : make("span", {class: node.state === "works" ? "" : "warning"}, node.state === "no session" ? "lacks contact" : node.state, roles[node.role]),
+      : make("span", {class: node.state === "works" ? "" : "warning"}, node.state === "no session" ? "sends only slowly" : node.state, roles[node.role]),
     number(node.connections), number(node.wants), node.unheard.join(", ")]));
 }
 

@@ -4,8 +4,8 @@
  * counters of all hosts are sorted into those rows, and each row then gets its limits.
  *
  * Only commands ask the mail server, so the bridge knows neither a domain's MX hosts nor its relay.
- * The view of a domain therefore never says that its mail has room, and lists the full limits that
- * may be its own.
+ * The view of a domain therefore never says that its mail has room. Nor does a limit tell which
+ * other limits count its mail. So each view lists the limits that hold mail which may be its own.
  */
 #include "bridge/web/page.h"
 
@@ -35,9 +35,10 @@ struct page {
     json_t *known;        /* {ROW: {the row's name with a source address: true}} */
     json_t *usage;        /* {COUNTER: the sum of what the members report} */
     json_t *programs;     /* {COUNTER: {NAME: its slots on this host}} */
-    json_t *of_hosts;     /* from rows_that_list_hosts_json(); NULL: the view is of no domain */
+    json_t *of_hosts;     /* from rows_that_list_hosts_json(); NULL: no other row may apply */
     const struct snapshot *snapshot; /* only in page_begin() */
     bool is_overview;
+    bool is_of_host; /* the view is of one counter, which counts the mail of MX hosts */
     size_t matches, candidates;
     struct receiver_search *search; /* NULL: the view is no search */
 };
@@ -95,6 +96,26 @@ static void add_row(struct page *page, const char *counter, const char *role) {
     }
 }
 
+static bool is_of_domain(const struct page *page) {
+    return json_object_get(page->out, "domain") != NULL;
+}
+
+static bool counts_hosts(const struct page *page, const char *row) {
+    return json_object_get(page->of_hosts, row) != NULL || strstr(row, "host:") != NULL;
+}
+
+/* Return whether a row that the question has not named can count some of the view's mail. The view
+ * of a domain has all rows but those of hosts, and different hosts have different mail. */
+static bool may_share_mail(const struct page *page, const char *row) {
+    if (page->of_hosts == NULL || counter_is_of_pause(row)) {
+        return false;
+    }
+    if (is_of_domain(page)) {
+        return counts_hosts(page, row);
+    }
+    return !page->is_of_host || !counts_hosts(page, row);
+}
+
 /* Sort a counter of any host into its row, and add that row if the view looks for it.
  * @return whether the view has its row */
 static bool place_counter(struct page *page, const char *counter, bool is_in_use) {
@@ -105,9 +126,7 @@ static bool place_counter(struct page *page, const char *counter, bool is_in_use
     const bool is_new = json_object_get(page->known, name) == NULL;
     const bool matches =
         is_of_receiver && page->search != NULL && receiver_search_finds(page->search, name);
-    const bool may_apply =
-        is_of_receiver && is_in_use && page->of_hosts != NULL &&
-        (json_object_get(page->of_hosts, name) != NULL || strstr(name, "host:") != NULL);
+    const bool may_apply = is_of_receiver && is_in_use && may_share_mail(page, name);
 
     if (!is_new || (matches && page->matches++ < FOUND_MAX)) {
         add_row(page, counter, MATCHES);
@@ -170,8 +189,13 @@ static void add_rows_of_question(struct page *page, const char *counter) {
         add_row(page, json_string_value(name), APPLIES);
     }
 
-    if (json_object_set(page->out, "domain", json_object_get(found, "domain")) == 0) {
+    (void)json_object_set(page->out, "domain", json_object_get(found, "domain"));
+    if (is_of_domain(page) || *counter != '\0') {
+        char row[SLOTSHARE_COUNTER_MAX + 1];
+
+        mail_table_row_name(counter, row);
         page->of_hosts = rows_that_list_hosts_json(page->snapshot->handle);
+        page->is_of_host = counts_hosts(page, row);
     }
     json_decref(found);
 }
@@ -231,6 +255,8 @@ static bool mark_rows_of_hold(struct page *page, json_t *hold) {
             (void)json_object_set(row, "hold", hold);
             applies |= field_equals(row, "role", APPLIES);
         }
+        applies |= field_equals(row, "role", APPLIES) && pause.kind != PAUSE_NONE &&
+                   pause_covers_counter(&pause, field_text(row, "name"));
     }
     return applies;
 }
@@ -246,6 +272,21 @@ static json_t *stop_json(const json_t *override) {
                      "cost", sentence_end(&cost));
 }
 
+/* A relay can take a receiver's mail past its pause, and the bridge knows no routes. So only mail
+ * that is queued under such a pause shows that it works. */
+static bool pause_may_be_bypassed(const struct page *page, const struct pause_name *pause) {
+    size_t i;
+    const json_t *row;
+
+    json_array_foreach(json_object_get(page->snapshot->mail, "limits"), i, row) {
+        const struct pause_name of_row = pause_name_of_counter(field_text(row, "name"));
+        if (pause_names_equal(pause, &of_row) && field_number(row, "queued") > 0) {
+            return false;
+        }
+    }
+    return pause->kind == PAUSE_TO;
+}
+
 /* List the pauses and the overrides of 0 that concern the view. */
 static void add_holds(struct page *page) {
     json_t *overrides = stopping_overrides_json(page->snapshot->handle);
@@ -258,6 +299,7 @@ static void add_holds(struct page *page) {
             const json_t *pause = pauses_find(page->snapshot->pauses, &name);
 
             set(each, "is_endless", json_boolean(!pause_has_end(field_number(pause, "until"))));
+            set(each, "may_be_bypassed", json_boolean(pause_may_be_bypassed(page, &name)));
             (void)json_array_append(page->holds, each);
         }
     }
@@ -338,7 +380,7 @@ static bool is_worth_showing(const struct page *page, const json_t *row) {
         return true;
     }
     if (field_equals(row, "role", MAY_APPLY)) {
-        return field_number(tightest_limit(row), "state") >= LIMIT_FULL;
+        return limit_state_holds_mail((enum limit_state)field_number(tightest_limit(row), "state"));
     }
     return tightest_limit(row) != NULL;
 }
@@ -357,7 +399,8 @@ static void add_command_to_stop(const json_t *row) {
 
 /* Give each row its limits, drop the rows without news, and list the limits that apply. Those of
  * the first row were asked for, so another comes before them only if it holds mail. */
-static void add_limits(struct page *page, const struct segment_reader *segment) {
+static void add_limits(struct page *page, const struct segment_reader *segment,
+                       const struct web_options *bridge) {
     json_t *applying = json_array();
     json_t *shown = json_array();
     size_t i;
@@ -365,10 +408,12 @@ static void add_limits(struct page *page, const struct segment_reader *segment) 
 
     json_array_foreach(page->rows, i, row) {
         const char *name = field_text(row, "name");
-        json_t *limits =
-            row_limits_json(segment, name, json_object_get(page->known, name), page->usage);
+        const bool applies = field_equals(row, "role", APPLIES);
+        const struct row_sources from = {segment, page->out, page->usage,
+                                         applies ? bridge->nodes : NULL, bridge->daemon};
+        json_t *limits = row_limits_json(&from, name, json_object_get(page->known, name));
 
-        for (size_t k = 0; field_equals(row, "role", APPLIES) && k < json_array_size(limits); k++) {
+        for (size_t k = 0; applies && k < json_array_size(limits); k++) {
             json_t *limit = json_array_get(limits, k);
             if (i > 0 && field_number(limit, "state") == LIMIT_HAS_ROOM) {
                 set(limit, "tightness", json_integer(0));
@@ -401,8 +446,8 @@ static void add_holders(struct page *page, const struct web_options *bridge) {
 
 /* Write the command that asks the mail server, too. */
 static void add_explain_command(struct page *page, const struct segment_reader *segment) {
-    const char *operand = page->of_hosts != NULL ? field_text(page->out, "domain")
-                                                 : field_text(tightest_limit(page->out), "counter");
+    const char *operand = is_of_domain(page) ? field_text(page->out, "domain")
+                                             : field_text(tightest_limit(page->out), "counter");
     struct sentence command;
 
     if (*operand != '\0' && sentence_begin(&command)) {
@@ -415,7 +460,8 @@ static void add_explain_command(struct page *page, const struct segment_reader *
 
 /* Say in a word what happens to the mail of a view. */
 static const char *verdict_of_view(const struct page *page) {
-    static const char *const words[] = {[LIMIT_HELD_HERE] = "held here",
+    static const char *const words[] = {[LIMIT_UNKNOWN] = "unknown",
+                                        [LIMIT_HELD_HERE] = "held here",
                                         [LIMIT_FULL] = "full",
                                         [LIMIT_CLOSED] = "closed",
                                         [LIMIT_STOPPED] = "stopped"};
@@ -431,8 +477,13 @@ static const char *verdict_of_view(const struct page *page) {
         may_wait |= field_equals(row, "role", MAY_APPLY);
     }
 
+    json_array_foreach(page->holds, i, row) {
+        if (field_equals(row, "kind", PROBLEM_PAUSE) && !field_is_true(row, "may_be_bypassed")) {
+            return "paused";
+        }
+    }
     if (has_entry_of_kind(page->holds, PROBLEM_PAUSE)) {
-        return "paused";
+        return "paused unless relayed";
     }
     if (waits && state < LIMIT_CLOSED) {
         return "waits";
@@ -440,8 +491,11 @@ static const char *verdict_of_view(const struct page *page) {
     if (state != LIMIT_HAS_ROOM) {
         return words[state];
     }
-    if (page->of_hosts != NULL) {
-        return may_wait ? "may wait" : "unknown";
+    if (may_wait) {
+        return "may wait";
+    }
+    if (is_of_domain(page)) {
+        return "unknown";
     }
     return tightest != NULL ? "room" : "none";
 }
@@ -478,7 +532,7 @@ static json_t *verdict_json(const struct page *page) {
 json_t *page_finish(struct page *page, const struct segment_reader *segment,
                     const struct web_options *bridge) {
     bridge->visit_usage(bridge->daemon, visit_counter_of_member, page);
-    add_limits(page, segment);
+    add_limits(page, segment, bridge);
     add_holders(page, bridge);
     add_explain_command(page, segment);
 

@@ -2,7 +2,7 @@
 /* The view of one row, or of a search: each limit that applies, the tightest first, with who holds it and its commands. */
 
 /* By enum limit_state. */
-const STATES = ["", "holds mail on this host", "full", "closed", "stopped"];
+const STATES = ["", "no room now, and what other hosts have used is not known yet", "holds mail on this host", "full", "closed", "stopped"];
 
 /* Say briefly where a limit is set: without the directory, and with times as everywhere else. */
 function sourceOf({section, cause, until, reply, file, line}) {
@@ -52,7 +52,7 @@ function limitCard(limit, status) {
   const entry = status.trouble.find(each => each.kind === "mail-waits" && each.about === limit.counter);
   return make("section", {class: "card limit", "data-key": limit.counter},
     make("h2", {}, title, " ", make("span", {class: "quiet"}, rest)),
-    make("p", {}, limit.state > 0 && make("b", {class: "critical"}, `${capital(STATES[limit.state])}: `),
+    make("p", {}, limit.state > 0 && make("b", {class: limit.state > 1 ? "critical" : "warning"}, `${capital(STATES[limit.state])}: `),
       limit.observed && "Only observed: ", usageOf(limit, status)),
     entry && make("p", {}, `Mail waits since ${when(entry.since)}: ${sentence(entry.cost)}`),
     quotaNote(limit.holders.quota), note(sourceOf(limit)), holdersOf(limit, status), commandsOf(limit));
@@ -71,6 +71,7 @@ function limitCards(status) {
 function verdictOf({verdict, domain}, asked) {
   const {mail} = nameOf(domain ? `domain:${domain}` : asked);
   return {paused: `Mail ${mail} is paused`, stopped: `Mail ${mail} is stopped`, closed: `Mail ${mail} waits for its sending hours`,
+    "paused unless relayed": `Mail ${mail} is paused, unless a relay takes it`,
     waits: `Mail ${mail} waits`, full: `Mail ${mail} would wait: its limit is full`, "held here": `Mail ${mail} would wait on this host`,
     "may wait": `Mail ${mail} may wait: other limits are full`, unknown: `This page cannot tell whether mail ${mail} waits`,
     room: `Mail ${mail} has room under these limits`, none: `This page knows of no limit on mail ${mail}`}[verdict.mail];

@@ -54,6 +54,22 @@ json_t *pauses_read(slotshare *handle) {
     return pauses;
 }
 
+bool pause_covers_counter(const struct pause_name *pause, const char *counter) {
+    static const char prefix[] = "limit:";
+    const struct pause_name of_counter = pause_name_of_counter(counter);
+
+    if (pause->kind == PAUSE_ALL || pause_names_equal(pause, &of_counter)) {
+        return true;
+    }
+    if (pause->kind != PAUSE_TO || strncmp(counter, prefix, strlen(prefix)) != 0) {
+        return false;
+    }
+
+    const char *limit = counter + strlen(prefix);
+    const size_t length = strcspn(limit, ",");
+    return length == strlen(pause->value) && strncasecmp(limit, pause->value, length) == 0;
+}
+
 bool pauses_have_room(const json_t *pauses, const struct pause_name *name) {
     const bool is_of_one_sender = name->kind == PAUSE_FROM && strstr(name->value, "*@") == NULL;
     const size_t max = is_of_one_sender ? PAUSES_MAX : 2 * PAUSES_MAX;

@@ -19,6 +19,10 @@ json_t *pauses_read(slotshare *handle);
 /** Return the element of this pause; NULL: there is none. The array need not be trusted. */
 const json_t *pauses_find(const json_t *pauses, const struct pause_name *name);
 
+/** Return whether a pause holds all mail of a counter or row. That of a whole [limit] has its name.
+ */
+bool pause_covers_counter(const struct pause_name *pause, const char *counter);
+
 /** Return whether another pause can be set. When PAUSES_MAX are in force, there is as much room
  * again for the wider ones that can replace those of single senders, and always for all mail. */
 bool pauses_have_room(const json_t *pauses, const struct pause_name *name);

@@ -1,8 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * Describe limits as JSON for the status page. The library's explanations supply the facts, so a
- * counter need not exist in the segment. The library judges for this host, which may be idle or
- * drained. The page speaks for the cluster, so a limit's number and its whole usage come first.
+ * counter need not exist in the segment, and limit_judge() supplies the state.
  */
 #include "shm/monitor/receiver_limits.h"
 
@@ -14,30 +13,9 @@
 #include "conf/base/sender.h"
 #include "conf/overrides/pause.h"
 #include "include/private/pauses.h"
+#include "shm/monitor/health/list.h"
 #include "shm/monitor/limit_command.h"
 #include "shm/util/json_fields.h"
-
-static enum limit_state state_of(const struct slotshare_limit *limit,
-                                 const struct slotshare_detail *detail,
-                                 enum slotshare_refusal refusal) {
-    if (limit->observed) {
-        return LIMIT_HAS_ROOM;
-    }
-    if (refusal == SLOTSHARE_REFUSAL_PACE) {
-        return LIMIT_HELD_HERE;
-    }
-    if (limit->limit == 0) {
-        return detail->cause == SLOTSHARE_CAUSE_HOURS ? LIMIT_CLOSED : LIMIT_STOPPED;
-    }
-    if (limit->cluster_in_use >= limit->limit) {
-        return LIMIT_FULL;
-    }
-
-    /* A host gets a larger share, or has its usage stored, within a moment. */
-    const bool passes = refusal == SLOTSHARE_REFUSAL_NONE || refusal == SLOTSHARE_REFUSAL_SHARE ||
-                        refusal == SLOTSHARE_REFUSAL_NOT_STORED;
-    return passes ? LIMIT_HAS_ROOM : LIMIT_HELD_HERE;
-}
 
 /* Rank by the state, and then by the part that is used. Connections stay open while their messages
  * wait for a rate, so a full rate comes before full connections. */
@@ -60,10 +38,37 @@ void row_limits_insert(json_t *list, json_t *limit) {
     (void)json_array_remove(list, ROW_LIMITS_MAX);
 }
 
-static void add_limit(json_t *list, const struct segment_reader *segment, const char *counter,
-                      const json_t *usage) {
+/* Judge the only limit of an explanation, by the usage of the cluster. */
+static enum limit_state judge_limit(const struct row_sources *from,
+                                    struct slotshare_explanation *why, bool is_per_node) {
+    struct slotshare_limit *limit = &why->counter[0];
+    json_t *holders = NULL;
+
+    /* The segment has the cluster's sum only for counters that this host has used. */
+    if (limit->cluster_in_use == 0 && !is_per_node) {
+        limit->cluster_in_use = (int)MIN(INT32_MAX, field_number(from->usage, limit->counter));
+    }
+    if (from->nodes != NULL && limit->seconds != 0 && !limit->would_admit) {
+        holders = from->nodes(from->daemon, limit->counter);
+    }
+
+    const struct limit_evidence evidence = {
+        .recipients = 1,
+        .bridge_answers = true,
+        .status = from->status,
+        .breakdown = json_object_get(holders, "quota"),
+        .mail_waits =
+            status_file_find_problem(from->status, PROBLEM_WAITS, limit->counter) != NULL};
+    const struct limit_verdict verdict =
+        limit_judge(from->segment->handle, why, /* index = */ 0, &evidence);
+    json_decref(holders);
+    return verdict.state;
+}
+
+static void add_limit(json_t *list, const struct row_sources *from, const char *counter) {
+    const struct segment_reader *segment = from->segment;
     struct slotshare_explanation why;
-    struct slotshare_limit *limit = &why.counter[0];
+    const struct slotshare_limit *limit = &why.counter[0];
     struct slotshare_detail detail;
     const struct limit_subject subject = {counter, &detail, segment->name, segment->directory};
 
@@ -73,13 +78,8 @@ static void add_limit(json_t *list, const struct segment_reader *segment, const 
         return;
     }
 
-    /* The segment has the cluster's sum only for counters that this host has used. */
     const bool is_per_node = (detail.flags & SLOTSHARE_DETAIL_PER_NODE) != 0;
-    if (limit->cluster_in_use == 0 && !is_per_node) {
-        limit->cluster_in_use = (int)MIN(INT32_MAX, field_number(usage, counter));
-    }
-    const enum slotshare_refusal refusal = slotshare_explain_refusal(segment->handle, &why, 0, 1);
-    const enum limit_state state = state_of(limit, &detail, refusal);
+    const enum limit_state state = judge_limit(from, &why, is_per_node);
 
     /* clang-format off */
     json_t *entry = json_pack(
@@ -112,27 +112,26 @@ static void add_limit(json_t *list, const struct segment_reader *segment, const 
     json_decref(entry);
 }
 
-static void add_limit_of_each_option(json_t *list, const struct segment_reader *segment,
-                                     const char *name, const json_t *usage) {
+static void add_limit_of_each_option(json_t *list, const struct row_sources *from,
+                                     const char *name) {
     char counter[2 * SLOTSHARE_COUNTER_MAX];
 
     for (enum conf_option option = CONF_OPEN; option < CONF_OPTIONS; option++) {
         (void)snprintf(counter, sizeof counter, "%s%s", name, name_option[option].suffix);
-        add_limit(list, segment, counter, usage);
+        add_limit(list, from, counter);
     }
 }
 
-json_t *row_limits_json(const struct segment_reader *segment, const char *row, json_t *known,
-                        const json_t *usage) {
+json_t *row_limits_json(const struct row_sources *from, const char *row, json_t *known) {
     json_t *list = json_array();
     if (counter_is_of_pause(row)) {
         return list;
     }
 
-    add_limit_of_each_option(list, segment, row, usage);
+    add_limit_of_each_option(list, from, row);
     for (void *each = json_object_iter(known); each != NULL;
          each = json_object_iter_next(known, each)) {
-        add_limit_of_each_option(list, segment, json_object_iter_key(each), usage);
+        add_limit_of_each_option(list, from, json_object_iter_key(each));
     }
 
     /* If no address has used a [limit] that counts each address, any address shows it. */
@@ -142,7 +141,7 @@ json_t *row_limits_json(const struct segment_reader *segment, const char *row, j
 
         (void)snprintf(name, sizeof name, "%.*s," ADDRESS_PREFIX SOURCE_ADDRESS_PRIVATE "%s", first,
                        row, row + first);
-        add_limit_of_each_option(list, segment, name, usage);
+        add_limit_of_each_option(list, from, name);
     }
     return list;
 }

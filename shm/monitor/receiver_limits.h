@@ -8,19 +8,26 @@
 #include <jansson.h>
 
 #include "shm/monitor/snapshot.h"
+#include "shm/monitor/verdict.h"
 
 enum { ROW_LIMITS_MAX = 8 }; /**< a list keeps the tightest ones */
 
-/** What a limit does to new mail in the cluster: the `state` of its object, the tightest last. */
-enum limit_state { LIMIT_HAS_ROOM, LIMIT_HELD_HERE, LIMIT_FULL, LIMIT_CLOSED, LIMIT_STOPPED };
+/** What the bridge knows of limits. */
+struct row_sources {
+    const struct segment_reader *segment;
+    const json_t *status; /**< as in struct limit_evidence */
+    const json_t *usage;  /**< {COUNTER: N}: the sums that the members have reported */
+    /** As in struct web_options. NULL saves its time, but can leave a state LIMIT_UNKNOWN. */
+    json_t *(*nodes)(void *daemon, const char *counter);
+    void *daemon;
+};
 
 /**
- * List the limits of a row, the tightest first, with the commands that change them.
+ * List the limits of a row, the tightest first, with their `state` (enum limit_state) and the
+ * commands that change them.
  * @param known  its keys are the row's names with a source address, as far as they are known
- * @param usage  {COUNTER: N}: the sums that the members have reported
  */
-json_t *row_limits_json(const struct segment_reader *segment, const char *row, json_t *known,
-                        const json_t *usage);
+json_t *row_limits_json(const struct row_sources *from, const char *row, json_t *known);
 
 /** Add an element of such a list to another list, in its place. */
 void row_limits_insert(json_t *list, json_t *limit);

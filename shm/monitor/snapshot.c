@@ -25,13 +25,13 @@
 #include "shm/monitor/mail/reports.h"
 #include "shm/monitor/pauses.h"
 #include "shm/monitor/snapshot_mail.h"
+#include "shm/monitor/verdict.h"
 #include "shm/system/clock.h"
 
 enum {
-    /* For how long after a refusal a full limit is taken to delay mail: */
-    REFUSED_S = 300, /* normally */
-    MOVING_S = 5,    /* if the cluster has capacity, and only this node has no share of it */
-    LISTED_S = 5,    /* if the mail server reports that nothing is queued for it */
+    /* For how long after a refusal a limit without a free slot is taken to delay mail: */
+    REFUSED_S = 300, /* if it holds new mail, too, and no mail server reports an empty queue */
+    RECENT_S = 5,    /* otherwise */
 
     GAP_S = 60, /* a shorter interruption of a delay does not reset the time since when it lasts */
     LOOKUPS_MAX = 100, /* one reading asks why so many rates refuse, and as many other limits */
@@ -88,64 +88,62 @@ static bool is_full(const struct slotshare_counter_stat *stat) {
 }
 
 /* Guess whether a rate limit defers mail. This is for a first reading, which cannot tell how old a
- * refusal is. */
+ * refusal is. A bridge does not guess, because it sees the next refusal. */
 static bool exhausted_rate_defers_mail(const struct snapshot *snapshot,
                                        const struct slotshare_counter_stat *stat) {
-    if (stat->seconds == 0 || stat->waiting != 0) {
+    if (stat->seconds == 0 || stat->waiting != 0 || snapshot->segment.stat.bridge_alive) {
         return false;
     }
-    if (stat->in_use <= 0 || !is_full(stat)) {
-        return false;
-    }
-
-    /* A share that has only moved to another node, as after a join, comes back if a bridge runs. */
-    const bool is_used_up =
-        stat->cluster_in_use >= stat->limit || !snapshot->segment.stat.bridge_alive;
-    return is_used_up && !mail_reports_show_no_backlog(&snapshot->reports, stat->name);
+    return stat->in_use > 0 && is_full(stat) &&
+           !mail_reports_show_no_backlog(&snapshot->reports, stat->name);
 }
 
-/* Return for how many seconds after a refusal its mail can still be waiting for this counter. */
-static uint32_t refusal_lifetime(const struct slotshare_segment_stat *segment,
-                                 const struct slotshare_counter_stat *stat) {
-    if (stat->cluster_in_use >= stat->limit) {
-        return REFUSED_S + stat->seconds;
-    }
-
-    /* An idle node often has no share, but gets one when it asks. */
-    const bool can_ask = segment->clustered && segment->session && !segment->drained;
-    const bool is_idle = stat->in_use == 0 && stat->seconds == 0;
-    return can_ask && is_idle ? MOVING_S : REFUSED_S;
-}
-
-/* Return whether mail that was deferred `age_s` seconds ago is taken to wait for this counter
- * still. */
-static bool deferred_mail_still_waits(const struct snapshot *snapshot,
-                                      const struct slotshare_counter_stat *stat, uint32_t age_s) {
-    if (!is_full(stat) || age_s > refusal_lifetime(&snapshot->segment.stat, stat)) {
-        return false;
-    }
-    return age_s <= LISTED_S || !mail_reports_show_no_backlog(&snapshot->reports, stat->name);
-}
-
-/* Set row->refusal and row->retry_ms, unless this reading has used up its lookups. */
-static void look_up_refusal(struct reading *reading, const struct slotshare_counter_stat *stat,
-                            struct counter_row *row) {
+/* Set row->refusal and row->retry_ms, and return the state of the limit. Once this reading has used
+ * up its lookups, it goes by the counter's figures. */
+static enum limit_state look_up_refusal(struct reading *reading,
+                                        const struct slotshare_counter_stat *stat,
+                                        struct counter_row *row) {
     slotshare *handle = reading->reader->handle;
     unsigned *lookups = stat->seconds != 0 ? &reading->rate_lookups : &reading->other_lookups;
     struct slotshare_explanation why;
 
-    if (*lookups == LOOKUPS_MAX) {
-        return;
-    }
-    (*lookups)++;
-    if (slotshare_explain_counter(handle, stat->name, &why) != SLOTSHARE_OK) {
-        return;
+    if ((*lookups)++ >= LOOKUPS_MAX ||
+        slotshare_explain_counter(handle, stat->name, &why) != SLOTSHARE_OK) {
+        return stat->cluster_in_use >= stat->limit ? LIMIT_FULL : LIMIT_UNKNOWN;
     }
 
-    row->refusal = slotshare_explain_refusal(handle, &why, /* index = */ 0, /* recipients = */ 1);
+    const struct snapshot *snapshot = reading->out;
+    const struct limit_evidence evidence = {
+        .recipients = 1,
+        .bridge_answers = snapshot->segment.stat.bridge_alive,
+        .status = snapshot->status_file,
+        .mail_waits = stat->in_use > 0 && snapshot->reports.count > 0 &&
+                      !mail_reports_show_no_backlog(&snapshot->reports, stat->name)};
+    const struct limit_verdict verdict = limit_judge(handle, &why, /* index = */ 0, &evidence);
+    row->refusal = verdict.refusal;
     if (stat->seconds != 0 && why.counter[0].retry_ms < INT64_MAX / 2) {
         row->retry_ms = (int64_t)why.counter[0].retry_ms;
     }
+    return verdict.state;
+}
+
+/* Return whether mail that was deferred `age_s` seconds ago is taken to wait for this counter
+ * still. Look up its refusal if it can be. */
+static bool deferred_mail_still_waits(struct reading *reading,
+                                      const struct slotshare_counter_stat *stat, uint32_t age_s,
+                                      struct counter_row *row) {
+    const uint32_t lifetime_s =
+        REFUSED_S + (stat->cluster_in_use >= stat->limit ? stat->seconds : 0);
+
+    if (!is_full(stat) || age_s > lifetime_s) {
+        return false;
+    }
+    if (age_s > RECENT_S && mail_reports_show_no_backlog(&reading->out->reports, stat->name)) {
+        return false;
+    }
+
+    const enum limit_state state = look_up_refusal(reading, stat, row);
+    return age_s <= RECENT_S || limit_state_holds_mail(state);
 }
 
 /* The states of a counter's delay. track_waiting_mail() moves between them at each reading.
@@ -192,14 +190,6 @@ static void forget_delay_after_gap(struct counter_totals *totals, uint32_t now) 
     }
 }
 
-static void show_delay_in_row(struct reading *reading, const struct slotshare_counter_stat *stat,
-                              const struct counter_totals *totals, struct counter_row *row) {
-    row->held_since = totals->held_since;
-    if (row->held_since != 0) {
-        look_up_refusal(reading, stat, row);
-    }
-}
-
 /* Update the times in `totals`. If the counter delays mail, also set `held_since` and `retry_ms` of
  * its row, which otherwise stay 0. `was_deferred` says whether mail was deferred since the last
  * reading. The first reading cannot know that, and guesses. */
@@ -222,9 +212,10 @@ static void track_waiting_mail(struct reading *reading, const struct slotshare_c
 
     if (stat->waiting > 0 || deferred) {
         begin_or_continue_delay(totals, stat, now);
-        show_delay_in_row(reading, stat, totals, row);
-    } else if (deferred_mail_still_waits(reading->out, stat, now - totals->deferred_last)) {
-        show_delay_in_row(reading, stat, totals, row);
+        (void)look_up_refusal(reading, stat, row);
+        row->held_since = totals->held_since;
+    } else if (deferred_mail_still_waits(reading, stat, now - totals->deferred_last, row)) {
+        row->held_since = totals->held_since;
     } else {
         forget_delay_after_gap(totals, now);
     }
@@ -672,7 +663,8 @@ static void clear_rows(struct snapshot *out) {
  *
  * 1. Open the segment. If that fails, the rows of the last reading stay.
  * 2. Measure the time since the last reading, and clear its rows.
- * 3. Read the holders' reports. Step 4 consults them to decide whether a counter delays mail.
+ * 3. Read the status file and the holders' reports, by which step 4 decides whether a counter
+ *    delays mail.
  * 4. Copy the slots, owners, counters and members into rows. A visit that fails only marks the
  *    snapshot as damaged, and a lack of memory is reported at the very end.
  * 5. Read the state of the host as a whole.
@@ -709,6 +701,8 @@ int snapshot_read(struct segment_reader *reader, const struct snapshot_choice *c
     out->segment.bridge = !stat.clustered ? "none" : (stat.bridge_alive ? "alive" : "dead");
     out->segment.incarnation = text_hex(stat.incarnation);
 
+    status_file_refresh(stat.path, &out->status_file, &out->status_hash);
+
     /* Keep this host's own table of mail only while nothing in it can have changed. */
     if (mail_reports_refresh(&out->reports, stat.path) || stat.clustered || reader->replaced) {
         json_decref(out->own_mail);
@@ -734,7 +728,6 @@ int snapshot_read(struct segment_reader *reader, const struct snapshot_choice *c
     }
     out->is_segment_unshared =
         slotshare_trouble(reader->handle, out->problem, sizeof out->problem) == EXDEV;
-    status_file_refresh(stat.path, &out->status_file, &out->status_hash);
     gate_report_read(stat.path, &out->gate);
     notifier_report_read(reader->handle, stat.path, &out->notifier);
 

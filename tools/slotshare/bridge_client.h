@@ -33,6 +33,10 @@ bool read_segment_stat(const char *name, const char *directory, struct slotshare
 /** Open the segment, which must exist. */
 int open_segment(const struct bridge_client *client, bool read_only, slotshare **out);
 
+/** Return whether this user may use the bridge's socket. Only then is a missing answer the fault of
+ * the bridge. */
+bool bridge_client_may_ask(const struct bridge_client *client);
+
 /** Return whether the bridge of a cluster has run since the boot. That of a single host does not
  * count. */
 bool cluster_bridge_has_run(const struct bridge_client *client);

@@ -180,11 +180,12 @@ void problems_collect(const struct bridge_client *client, struct snapshot *snaps
 }
 
 void problems_collect_quickly(const struct bridge_client *client, const struct conf *conf,
-                              json_t *status, struct problem_list *out) {
+                              json_t *status, bool is_bridge_silent, struct problem_list *out) {
     static const struct snapshot_choice choice = {.problem = true};
     struct segment_reader source = {.name = client->name, .directory = client->directory};
     struct snapshot snapshot = {0};
     const int read_result = snapshot_read(&source, &choice, &snapshot);
+    snapshot.is_bridge_silent = is_bridge_silent;
 
     /* With a status, problems_collect() takes the time to look for connections without a slot. */
     json_t *empty_status = NULL;

@@ -27,6 +27,7 @@ void problems_collect(const struct bridge_client *client, struct snapshot *snaps
  * connections without a slot only if a quick check suspects that there are some.
  * @param conf    the file; can be NULL
  * @param status  the answer of a cluster's bridge to "status"; NULL: there is none
+ * @param is_bridge_silent  as in struct snapshot
  */
 void problems_collect_quickly(const struct bridge_client *client, const struct conf *conf,
-                              json_t *status, struct problem_list *out);
+                              json_t *status, bool is_bridge_silent, struct problem_list *out);

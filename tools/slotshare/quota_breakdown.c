@@ -79,14 +79,14 @@ bool quota_fetch_breakdown(const struct bridge_client *client, const char *count
     return answered;
 }
 
-json_t *quota_fetch_breakdowns(const struct bridge_client *client) {
-    json_t *list = NULL;
-    (void)ask_bridge_for_field(client, json_pack("{s:s}", "command", "quotas"), "quotas", &list);
+bool quota_fetch_breakdowns(const struct bridge_client *client, json_t **out) {
+    json_t *request = json_pack("{s:s}", "command", "quotas");
+    const bool answered = ask_bridge_for_field(client, request, "quotas", out);
 
-    for (size_t i = 0; i < json_array_size(list); i++) {
-        quota_add_suggested_command(client, json_array_get(list, i));
+    for (size_t i = 0; i < json_array_size(*out); i++) {
+        quota_add_suggested_command(client, json_array_get(*out, i));
     }
-    return list;
+    return answered;
 }
 
 /* Write the first few reasons of one kind, and how many more there are. */

@@ -16,9 +16,8 @@ struct bridge_client;
  * @return false: no bridge answers */
 bool quota_fetch_breakdown(const struct bridge_client *client, const char *counter, json_t **out);
 
-/** Return a new array with the breakdowns of the most used quotas of which a part is assumed or set
- * aside. NULL: no bridge answers. */
-json_t *quota_fetch_breakdowns(const struct bridge_client *client);
+/** The same for an array of the most used quotas of which a part is assumed or set aside. */
+bool quota_fetch_breakdowns(const struct bridge_client *client, json_t **out);
 
 /** Write a breakdown as clauses that each begin with a newline. Write nothing if all that counts
  * was sent, or if `quota` is NULL. */

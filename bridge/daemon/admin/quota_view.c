@@ -17,6 +17,7 @@
 
 #include "base/macros.h"
 #include "bridge/daemon/admin/reply.h"
+#include "bridge/daemon/admin/usage_gaps.h"
 #include "bridge/daemon/base/members.h"
 #include "bridge/daemon/status/health_quota.h"
 #include "bridge/daemon/status/usage_gossip.h"
@@ -35,7 +36,7 @@ struct breakdown {
     int64_t assumed;      /* the part of `counted` that is only assumed */
     int64_t rest;         /* the part of the limit that no member in contact counts or may send */
     uint64_t released_at; /* as stated_usage_released_at() */
-    bool awaits_reports;  /* a member in contact has not yet said what it counts */
+    enum usage_coverage coverage; /* the worst of all members */
     json_t *reasons;
 };
 
@@ -98,12 +99,6 @@ static int32_t add_own_usage(struct breakdown *breakdown) {
     return counter.in_use;
 }
 
-/* A silent member needs no report, because its part is set aside. */
-static bool is_yet_to_report(const struct daemon *daemon, const struct member_status *status) {
-    return !status->witness && !status_is_silent(status) &&
-           !usage_member_state(daemon->totals, status->member->place).is_known;
-}
-
 /* Add what each member counts, and subtract from `rest` what it counts or may still send. A member
  * that reports no usage of the counter has its base share. */
 static void add_usage_of_members(struct breakdown *breakdown, const struct share_holders *holders) {
@@ -124,8 +119,10 @@ static void add_usage_of_members(struct breakdown *breakdown, const struct share
                                        (struct control_assumed_sum){.count = usage.assumed,
                                                                     .cause = usage.assumed_cause,
                                                                     .left_ms = usage.assumed_ms});
-            breakdown->awaits_reports |= !is_reported && is_yet_to_report(daemon, each);
         }
+
+        const enum usage_coverage coverage = usage_coverage_of_member(daemon, each, is_reported);
+        breakdown->coverage = MIN(coverage, breakdown->coverage);
 
         const bool can_send = usage.share > usage.in_use && !status_is_silent(each);
         const int32_t taken = can_send ? usage.share : usage.in_use;
@@ -229,7 +226,7 @@ static void add_reasons_for_silent_members(struct breakdown *breakdown) {
 }
 
 json_t *quota_breakdown(struct daemon *daemon, const char *counter) {
-    struct breakdown breakdown = {.daemon = daemon};
+    struct breakdown breakdown = {.daemon = daemon, .coverage = USAGE_COMPLETE};
     struct share_holders holders;
     uint64_t self;
 
@@ -269,7 +266,7 @@ json_t *quota_breakdown(struct daemon *daemon, const char *counter) {
         is_shared &&
         (daemon_coordinator(daemon) == 0 || core_has_minority_leader(daemon->core, daemon->now));
     /* clang-format off */
-    return json_pack("{s:o, s:i, s:I, s:I, s:I, s:b, s:b, s:b, s:o}",
+    return json_pack("{s:o, s:i, s:I, s:I, s:I, s:b, s:b, s:s, s:o}",
         "counter", text_to_json_string(control_as_written(daemon->control, counter).text),
         "limit", breakdown.match.limit,
         "sent", (json_int_t)(breakdown.counted - breakdown.assumed),
@@ -277,7 +274,7 @@ json_t *quota_breakdown(struct daemon *daemon, const char *counter) {
         "set_aside", set_aside,
         "stored", breakdown.match.seconds > CONF_SECONDS_STORED,
         "lacks_coordinator", lacks_coordinator,
-        "awaits_reports", breakdown.awaits_reports,
+        "coverage", usage_coverage_name(breakdown.coverage),
         "reasons", breakdown.reasons);
     /* clang-format on */
 }

@@ -5,7 +5,7 @@
  * assumed, and what is set aside.
  *
  *     {"counter": "limit:relay,messages", "limit": 600, "sent": 60, "assumed": 13,
- *      "set_aside": 200, "stored": true, "lacks_coordinator": false, "awaits_reports": false,
+ *      "set_aside": 200, "stored": true, "lacks_coordinator": false, "coverage": "complete",
  *      "reasons": [
  *        {"kind": "assumed", "node": "m2", "count": 13, "cause": "boot", "until": 1798400000,
  *         "why": "m2 may have sent them just before a boot"}, ...]}
@@ -14,8 +14,8 @@
  * member in contact counts or may send, if there is a reason for it. Reasons of the kind
  * "set-aside" have no count of their own. `until` is in seconds since 1970, or 0 if there is no
  * end. `stored` says that the limit is a quota, whose usage an operator can state, except
- * while the cluster `lacks_coordinator`. While the bridge `awaits_reports`, as after its start,
- * the numbers can be too low.
+ * while the cluster `lacks_coordinator`. `coverage` says whether the numbers can be too low (enum
+ * usage_coverage in shm/monitor/verdict.h).
  */
 #include <jansson.h>
 

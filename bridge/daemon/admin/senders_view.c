@@ -12,74 +12,14 @@
 #include "base/time_units.h"
 #include "bridge/daemon/admin/quota_view.h"
 #include "bridge/daemon/admin/reply.h"
+#include "bridge/daemon/admin/usage_gaps.h"
 #include "bridge/daemon/status/health_quota.h"
-#include "bridge/daemon/status/health_tables.h"
 #include "conf/base/sender.h"
 #include "shm/monitor/bridge_reply.h"
 #include "shm/monitor/senders/ranking.h"
 #include "shm/util/json_fields.h"
 
 enum { REQUESTED_MAX = 200 }; /* of a request's "counters"; further ones are ignored */
-
-/* ---- gaps ---- */
-
-enum gap { GAP_NONE, GAP_SILENT, GAP_STARTING, GAP_CUT, GAP_TABLE_FULL };
-
-static const struct {
-    const char *cause;
-    const char *why;      /* what follows the name of the host in a sentence */
-    bool spares_reported; /* a counter is complete if the member has reported it */
-} gaps[] = {
-    [GAP_NONE] = {.spares_reported = true},
-    [GAP_SILENT] = {"silent", "is not in contact, so what it has sent can be missing", false},
-    [GAP_STARTING] = {"starting",
-                      "has not yet reported all that it has sent: ask again in some seconds", true},
-    [GAP_CUT] = {"table-full",
-                 "has so many senders that it may report only the most used: ask there for others",
-                 true},
-    [GAP_TABLE_FULL] = {"table-full",
-                        "has reported senders for which this host has no room: ask there for them",
-                        true},
-};
-
-static enum gap gap_of_member(const struct daemon *daemon, const struct member_status *status) {
-    const struct member *member = status->member;
-
-    if (member->self || status->witness) {
-        return GAP_NONE;
-    }
-    if (status_is_silent(status)) {
-        return GAP_SILENT;
-    }
-    if (!usage_member_state(daemon->totals, member->place).is_known) {
-        return GAP_STARTING;
-    }
-    if (health_member_may_omit_rates(daemon, member)) {
-        return GAP_CUT;
-    }
-    return usage_table_row_count(daemon->totals) == USAGE_COUNTERS_MAX ? GAP_TABLE_FULL : GAP_NONE;
-}
-
-static json_t *gaps_json(const struct daemon *daemon) {
-    json_t *list = json_array();
-
-    status_each_member(&daemon->status, each) {
-        const enum gap gap = gap_of_member(daemon, each);
-        if (gap == GAP_NONE) {
-            continue;
-        }
-
-        char text[PROBLEM_PART_MAX];
-        (void)snprintf(text, sizeof text, "%s %s", each->member->name, gaps[gap].why);
-        /* clang-format off */
-        (void)json_array_append_new(list, json_pack("{s:o, s:s, s:o}",
-            "host", text_to_json_string(each->member->name),
-            "cause", gaps[gap].cause,
-            "text", text_to_json_string(text)));
-        /* clang-format on */
-    }
-    return list;
-}
 
 /* ---- one counter ---- */
 
@@ -116,7 +56,6 @@ static void add_counter(struct daemon *daemon, const char *written, json_t *coun
     }
 
     json_t *hosts = json_array();
-    bool is_complete = true;
     uint64_t first_expiry = UINT64_MAX;
     status_each_member(&daemon->status, each) {
         struct member_usage usage = {0};
@@ -124,12 +63,7 @@ static void add_counter(struct daemon *daemon, const char *written, json_t *coun
             continue;
         }
 
-        const enum gap gap = gap_of_member(daemon, each);
-        const bool is_reported =
-            member_usage(daemon->totals, counter, each->member->place, daemon->now, &usage);
-        if (gap != GAP_NONE && !(is_reported && gaps[gap].spares_reported)) {
-            is_complete = false;
-        }
+        (void)member_usage(daemon->totals, counter, each->member->place, daemon->now, &usage);
         if (usage.in_use > 0) {
             (void)json_array_append_new(hosts, text_to_json_string(each->member->name));
         }
@@ -139,13 +73,8 @@ static void add_counter(struct daemon *daemon, const char *written, json_t *coun
     }
 
     const json_int_t more_at = find_more_at(daemon, quota, counter, first_expiry);
-    /* clang-format off */
-    set_field(counters, written, json_pack("{s:o, s:o, s:b, s:I}",
-                                           "quota", quota,
-                                           "hosts", hosts,
-                                           "is_complete", is_complete,
-                                           "more_at", more_at));
-    /* clang-format on */
+    set_field(counters, written,
+              json_pack("{s:o, s:o, s:I}", "quota", quota, "hosts", hosts, "more_at", more_at));
 }
 
 /* ---- the search ---- */
@@ -216,5 +145,5 @@ void admin_answer_senders(struct daemon *daemon, const json_t *request, json_t *
     }
 
     set_field(reply, "counters", counters);
-    set_field(reply, "gaps", gaps_json(daemon));
+    set_field(reply, "gaps", usage_gaps_json(daemon));
 }

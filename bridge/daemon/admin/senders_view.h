@@ -7,12 +7,11 @@
  * match the query, so its size does not depend on the number of senders:
  *
  *     {"counters": {"limit:each,sender:bob,recipients": {"quota": BREAKDOWN, "hosts": ["m2"],
- *                                                        "is_complete": true, "more_at": 0}},
+ *                                                        "more_at": 0}},
  *      "gaps": [{"host": "m3", "cause": "silent", "text": "..."}]}
  *
  * quota_view.h describes a breakdown. `hosts` are the other members that use the counter. More of
- * it is free by `more_at`, in seconds since 1970; 0: unknown. A *gap* is a reason why usage can be
- * missing, and a counter is complete if none concerns it.
+ * it is free by `more_at`, in seconds since 1970; 0: unknown. usage_gaps.h describes a gap.
  */
 #include <jansson.h>
 

@@ -321,7 +321,8 @@ static void check_membership(struct daemon *daemon, struct problem_list *out) {
     add_problem_if_node_was_removed(daemon, out);
     if (daemon_condition_has_lasted(daemon, no_session, &daemon->shown.no_session_since,
                                     NO_SESSION_MS)) {
-        problem_add_no_session(out, daemon_wall_time(daemon->shown.no_session_since));
+        problem_add_no_session(out, daemon_wall_time(daemon->shown.no_session_since),
+                               daemon->status.majority);
     }
 
     daemon_describe_state_write_error(daemon, error, sizeof error);

@@ -35,6 +35,7 @@
 
 #include "base/time_units.h"
 #include "conf/ruleset/describe.h"
+#include "include/private/pauses.h"
 #include "shm/monitor/bridge_reply.h"
 #include "shm/monitor/bypass/detect_bypass.h"
 #include "shm/monitor/health/host.h"
@@ -99,13 +100,16 @@ void problem_add_if_certificates_expire(struct problem_list *out, int64_t expire
     }
 }
 
-void problem_add_no_session(struct problem_list *out, int64_t since) {
+void problem_add_no_session(struct problem_list *out, int64_t since, bool has_majority) {
     const struct problem_facts facts = {
         .kind = "no-session",
         .level = PROBLEM_WARNING,
         .since = since,
         .cost = "it sends mail only slowly, and mail under a quota can wait",
-        .advice = "more than half of the hosts must run and reach each other"};
+        .advice = has_majority
+                      ? "enough hosts run, so this ends by itself, unless a link is cut or "
+                        "the files differ"
+                      : "more than half of the hosts must run and reach each other"};
     problem_add(out, &facts, "no session");
 }
 
@@ -527,21 +531,19 @@ static bool lacks_session(const struct snapshot *snapshot) {
     return !field_equals(self, "role", "witness");
 }
 
+static bool hears_majority(const struct snapshot *snapshot) {
+    size_t heard = 0;
+
+    for (size_t i = 0; i < snapshot->members; i++) {
+        heard += snapshot->member[i].stat.self || snapshot->member[i].stat.connected;
+    }
+    return 2 * heard > snapshot->members;
+}
+
 /* Add what keeps this node from working with the others. */
 static void add_cluster_problems(const struct snapshot *snapshot, struct problem_list *out) {
-    static const struct problem_facts dead = {
-        .kind = "bridge-dead",
-        .level = PROBLEM_CRITICAL,
-        .cost = "this host sends mail only slowly, and soon none under a quota",
-        .advice = "start it",
-        .command = "systemctl start slotshare-bridge"};
-
-    if (!snapshot->segment.stat.bridge_alive) {
-        problem_add(out, &dead, "the bridge is dead");
-        return; /* so nothing is known about the others */
-    }
     if (lacks_session(snapshot)) {
-        problem_add_no_session(out, /* since = */ 0);
+        problem_add_no_session(out, /* since = */ 0, hears_majority(snapshot));
     }
     if (snapshot->status_file == NULL) {
         add_silent_member_problems(snapshot, out);
@@ -559,22 +561,60 @@ static void add_slow_host_problems(const struct snapshot *snapshot, struct probl
     host_check_files(snapshot, /* is_confined = */ true, out);
 }
 
-/* Add what follows from a bridge that does not run, or does not reach the others. */
-static void add_bridge_problems(const struct snapshot *snapshot, struct problem_list *out) {
+/* Add the problem of a bridge that is dead or silent. */
+static void add_failed_bridge(const struct snapshot *snapshot, enum problem_level level,
+                              const char *cost, struct problem_list *out) {
+    struct problem_facts facts = {.kind = "bridge-dead", .level = level, .cost = cost};
+
+    if (snapshot->segment.stat.bridge_alive) {
+        facts.advice = "if that lasts, restart it";
+        facts.command = "systemctl restart slotshare-bridge";
+        problem_add(out, &facts, "the bridge does not answer");
+    } else if (snapshot->segment.stat.clustered) {
+        facts.advice = "start it";
+        facts.command = "systemctl start slotshare-bridge";
+        problem_add(out, &facts, "the bridge is dead");
+    } else {
+        problem_add_missing_bridge(out, level, cost);
+    }
+}
+
+/* A single host need not have a bridge, so it is missed only for what depends on it. */
+static void add_failed_bridge_of_single_host(const struct snapshot *snapshot,
+                                             struct problem_list *out) {
+    const enum slotshare_bridge_use use = slotshare_private_bridge_use(snapshot->handle);
+    const bool misses_pauses =
+        use != SLOTSHARE_BRIDGE_NEVER_RAN && json_array_size(snapshot->pauses) > 0;
+
     if (snapshot->unserved_quota[0] != '\0') {
         char cost[PROBLEM_PART_MAX];
         (void)snprintf(cost, sizeof cost,
                        "mail under %.300s waits, because only the bridge remembers what was sent",
                        snapshot->unserved_quota);
-        problem_add_missing_bridge(out, PROBLEM_CRITICAL, cost);
+        add_failed_bridge(snapshot, PROBLEM_CRITICAL, cost, out);
+    } else if (use == SLOTSHARE_BRIDGE_STORES_QUOTAS) {
+        add_failed_bridge(
+            snapshot, PROBLEM_CRITICAL,
+            "mail under a quota waits, because only the bridge remembers what was sent", out);
+    } else if (misses_pauses || snapshot->notifier.is_needed ||
+               snapshot->segment.stat.bridge_alive) {
+        add_failed_bridge(snapshot, PROBLEM_WARNING, "no new pause is stored, so a reboot ends it",
+                          out);
     }
+}
 
-    /* A single host need not have a bridge, unless it is to look after itself. */
-    if (snapshot->segment.stat.clustered) {
+/* Add what follows from a bridge that does not work, or does not reach the others. */
+static void add_bridge_problems(const struct snapshot *snapshot, struct problem_list *out) {
+    const struct slotshare_segment_stat *stat = &snapshot->segment.stat;
+    const bool works = stat->bridge_alive && !snapshot->is_bridge_silent;
+
+    if (stat->clustered && works) {
         add_cluster_problems(snapshot, out);
-    } else if (snapshot->notifier.is_needed && !snapshot->segment.stat.bridge_alive) {
-        problem_add_missing_bridge(out, PROBLEM_WARNING,
-                                   "no pause is stored, and mail under a quota soon waits");
+    } else if (stat->clustered) {
+        add_failed_bridge(snapshot, PROBLEM_CRITICAL,
+                          "this host sends mail only slowly, and soon none under a quota", out);
+    } else if (!works && snapshot->handle != NULL) {
+        add_failed_bridge_of_single_host(snapshot, out);
     }
 }
 

@@ -203,8 +203,9 @@ void problem_add_if_table_is_full(struct problem_list *out, const struct problem
 void problem_add_missing_bridge(struct problem_list *out, enum problem_level level,
                                 const char *cost);
 
-/** Add the problem that this node has no session. */
-void problem_add_no_session(struct problem_list *out, int64_t since);
+/** Add the problem that this node has no session.
+ * @param has_majority  most members are in contact, as while one waits after its reboot */
+void problem_add_no_session(struct problem_list *out, int64_t since, bool has_majority);
 
 /** Add a problem if the certificates have expired, or will within PROBLEM_RENEW_S.
  * @param expires_at  in seconds since 1970; 0: there are none */

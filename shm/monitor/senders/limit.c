@@ -20,6 +20,7 @@
 #include "shm/monitor/limit_command.h"
 #include "shm/monitor/senders/title.h"
 #include "shm/monitor/sentence.h"
+#include "shm/monitor/verdict.h"
 #include "shm/util/json_fields.h"
 
 struct limit_facts {
@@ -31,7 +32,7 @@ struct limit_facts {
     const json_t *quota;       /* the breakdown in that */
     int64_t limit, used, set_aside, left;
     int64_t more_at; /* in seconds since 1970; 0: unknown */
-    bool is_complete;
+    struct limit_verdict verdict;
     bool is_of_one_host; /* other members have the same limit for themselves */
 };
 
@@ -53,13 +54,18 @@ static int64_t find_more_at(const struct limit_facts *facts) {
 }
 
 static void find_usage(struct limit_facts *facts) {
-    struct slotshare_limit *here = &facts->why.counter[0];
+    const struct snapshot *snapshot = &facts->survey->snapshot;
+    const struct slotshare_limit *here = &facts->why.counter[0];
 
     facts->from_bridge = json_object_get(facts->survey->counters, here->counter);
     facts->quota = json_object_get(facts->from_bridge, "quota");
     facts->is_of_one_host = facts->why.clustered && conf_is_per_node(facts->section->option);
-    facts->is_complete = !facts->why.clustered || facts->is_of_one_host ||
-                         field_is_true(facts->from_bridge, "is_complete");
+
+    const struct limit_evidence evidence = {.recipients = 1,
+                                            .bridge_answers = facts->survey->counters != NULL,
+                                            .status = snapshot->status_file,
+                                            .breakdown = facts->quota};
+    facts->verdict = limit_judge(snapshot->handle, &facts->why, /* index = */ 0, &evidence);
 
     facts->limit = here->limit;
     facts->used = here->in_use;
@@ -72,7 +78,6 @@ static void find_usage(struct limit_facts *facts) {
     facts->set_aside = MIN(set_aside, unused);
     facts->left = unused - facts->set_aside;
     facts->more_at = find_more_at(facts);
-    here->cluster_in_use = (int)MIN(facts->used, INT32_MAX); /* for slotshare_explain_refusal() */
 }
 
 static json_t *hosts_json(const struct limit_facts *facts) {
@@ -98,20 +103,8 @@ static void write_receiver(FILE *out, const char *counter) {
     }
 }
 
-/* What a silent member may have sent is set aside, so then the rest is certain. */
-static bool is_left_known(const struct limit_facts *facts) {
-    size_t i;
-    const json_t *gap;
-
-    if (facts->is_complete) {
-        return true;
-    }
-    json_array_foreach(facts->survey->gaps, i, gap) {
-        if (!field_equals(gap, "cause", "silent")) {
-            return false;
-        }
-    }
-    return facts->set_aside > 0;
+static bool is_complete(const struct limit_facts *facts) {
+    return facts->verdict.coverage == USAGE_COMPLETE;
 }
 
 static json_t *usage_text(const struct limit_facts *facts) {
@@ -121,7 +114,7 @@ static json_t *usage_text(const struct limit_facts *facts) {
         return json_null();
     }
 
-    fprintf(text.out, "%s%" PRId64 " of %" PRId64 " %s", facts->is_complete ? "" : "at least ",
+    fprintf(text.out, "%s%" PRId64 " of %" PRId64 " %s", is_complete(facts) ? "" : "at least ",
             facts->used, facts->limit, name_option[facts->section->option].unit);
     write_receiver(text.out, here->counter);
     fprintf(text.out, " in %s used%s, ", text_duration_seconds(here->seconds).text,
@@ -130,8 +123,8 @@ static json_t *usage_text(const struct limit_facts *facts) {
     if (facts->left == 0) {
         fputs("none left", text.out);
     } else {
-        fprintf(text.out, "%s%" PRId64 " left", is_left_known(facts) ? "" : "at most ",
-                facts->left);
+        fprintf(text.out, "%s%" PRId64 " left",
+                facts->verdict.coverage == USAGE_PARTIAL ? "at most " : "", facts->left);
     }
 
     if (facts->more_at != 0) {
@@ -197,9 +190,7 @@ static void add_notes_on_breakdown(json_t *notes, const struct limit_facts *fact
 
 /* Return why this host sends nothing of what is left; NULL: it does, or will in a moment. */
 static const char *find_obstacle(const struct limit_facts *facts) {
-    const struct sender_survey *survey = facts->survey;
-
-    switch (slotshare_explain_refusal(survey->reader.handle, &facts->why, 0, 1)) {
+    switch (facts->verdict.refusal) {
     case SLOTSHARE_REFUSAL_DRAINED:
         return "it is drained";
     case SLOTSHARE_REFUSAL_NO_SESSION:
@@ -328,7 +319,7 @@ json_t *sender_limit_json(const struct sender_survey *survey, const char *counte
         "used", (json_int_t)facts.used,
         "left", (json_int_t)facts.left,
         "set_aside", (json_int_t)facts.set_aside,
-        "is_complete", facts.is_complete,
+        "is_complete", is_complete(&facts),
         "more_at", time_or_null(facts.more_at),
         "shared", is_shared(&facts),
         "file_limit", facts.detail.base_limit,

@@ -28,7 +28,7 @@ class ManyQuotas(Steps):
         """Send at least two messages to each, which is more than the reserve, but stay within the base share."""
         node, worker = cluster.nodes[index], cluster.worker(index)
         while used(node) < 2:
-            wait_for("an allowance", lambda: explain(node)["would_admit"])
+            wait_for("an allowance", lambda: all(limit["would_admit"] for limit in explain(node)["counters"]))
             worker.ask(f"names {DOMAINS}")
         worker.close()
 

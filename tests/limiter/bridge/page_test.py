@@ -335,8 +335,8 @@ class OnASingleHost(Case):
             self.assertLess(self.page.run("document.querySelector('#holds code').getBoundingClientRect().bottom"), 500)
             self.see("#queues [data-key*=pause]", r"^gmail.com paused until .* – 9 .* paused$")
             self.click("#queues [data-key*=pause] a", "^Mail to gmail.com is paused$")
-        self.click("#back a", "^PAUSED")
-        self.search("GMail.com", "^Mail to gmail.com is paused$")
+        self.click("#back a", "^Paused, unless a relay takes it: mail to gmail.com$")
+        self.search("GMail.com", "^Mail to gmail.com is paused, unless a relay takes it$")
         self.run_command(after="To end the pause", within="#holds")
         self.see("h1", "^This page cannot tell whether mail to gmail.com waits$")
 
@@ -350,7 +350,7 @@ class OnASingleHost(Case):
         for n in range(60):
             self.assertEqual(node.ask("pause", "--to", f"{n}.example")[0], 0)
         self.open(cluster)
-        self.see("h1", r"^PAUSED: .* \(and 59 more\)$")
+        self.see("h1", r"^Paused, unless a relay takes it: mail to .* \(and 59 more\)$")
         self.see("#holds", " of 60. Show more")
         self.assertEqual(cluster.get("/metrics")[2].count('kind="pause"'), 60)
 

@@ -296,8 +296,8 @@ class Members(Stating):
             for node in cluster.nodes:
                 wait_for("a session", node.has_session)
             # Unlike an attempt, `explain` asks for no grant.
-            wait_for("the end of the restriction", lambda: json.loads(
-                crashed.ask("explain", "--host", "mx.example", "--sender", "anna", "--json")[1])["would_admit"])
+            wait_for("the end of the restriction", lambda: all(limit["would_admit"] for limit in json.loads(
+                crashed.ask("explain", "--host", "mx.example", "--sender", "anna", "--json")[1])["counters"]))
             other.kill()
             wait_for("the end of the session", lambda: not crashed.has_session())
             wait_for("another sender's mail", lambda: sends_as(crashed, "bob", 1))

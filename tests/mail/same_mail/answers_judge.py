@@ -120,10 +120,9 @@ class Judge:
         return self.scene.used() if self.setup.is_counted else 0
 
     def json_of_explain_is_true(self):
-        """A member can be refused for a moment, until it has asked for a share."""
         answer = self.scene.ask(f"slotshare explain --json {self.all_names()}")
         admits = json.loads(answer.text)["would_admit"] if answer.status == 0 else None
-        if admits == self.waits and (admits or self.setup.hosts == "one"):
+        if admits is None or admits == self.waits:
             yield f"{self.truth()}, but `{answer.question}` has would_admit: {json.dumps(admits)}"
 
     def status_is_true(self):
@@ -172,7 +171,7 @@ class Judge:
             if not self.setup.is_counted and header not in warnings and RELAY not in warnings:
                 yield f"{header} counts no mail, but `{question}` does not say so"
 
-    # The page. It does not know the routes, so it may announce a pause that a relay defeats.
+    # The page
 
     def page_is_true(self, page):
         """Each link opens something. If mail waits, the first link that is not the bystander's leads to what holds it."""
@@ -215,6 +214,8 @@ class Judge:
     def denial(self, view):
         if self.waits and reading.DENIES.search(view.headline):
             yield f"the mail waits, but {view.question} says: {view.headline}"
+        if not self.waits and reading.CLAIMS_PAUSE.search(view.headline):
+            yield f"{self.truth()}, but {view.question} says: {view.headline}"
 
     def take_commands(self, page, view, is_remedy):
         text = "\n".join(page.commands_with(self.scene.used() + MORE))

@@ -374,9 +374,13 @@ static int show_status(const struct settings *settings, struct snapshot *snapsho
             client, json_pack("{s:s, s:b}", "command", "status", "reverts", true), &status);
     }
 
+    bool is_answered = exit_status != EX_UNAVAILABLE;
     if (exit_status == EX_OK && has_segment) {
-        (void)json_object_set_new(status, "quotas", quota_fetch_breakdowns(client));
+        json_t *quotas = NULL;
+        is_answered = quota_fetch_breakdowns(client, &quotas);
+        (void)json_object_set_new(status, "quotas", quotas);
     }
+    snapshot->is_bridge_silent = !is_answered && bridge_client_may_ask(client);
     problems_collect(client, snapshot, read_result, exit_status == EX_OK ? status : NULL,
                      &problems);
     if (exit_status != EX_OK) {

@@ -20,6 +20,7 @@
 #include "conf/base/name.h"
 #include "shm/monitor/health/list.h"
 #include "shm/monitor/snapshot.h"
+#include "shm/monitor/verdict.h"
 #include "tools/slotshare/bridge_client.h"
 #include "tools/slotshare/commands.h"
 #include "tools/slotshare/explain/target.h"
@@ -53,7 +54,9 @@ struct findings {
     struct snapshot snapshot; /* of the decisive counter alone */
     json_t *changes;          /* the overrides and paces, from changes_list() */
     json_t *status;           /* the bridge's status; NULL: it does not answer */
-    enum slotshare_refusal refusal[SLOTSHARE_LIMITS_MAX]; /* of each counter in `why` */
+    bool is_bridge_silent;    /* it has left a request unanswered */
+    struct limit_verdict verdict[SLOTSHARE_LIMITS_MAX]; /* on each counter in `why` */
+    enum limit_state state;                             /* the tightest of these */
     /* The parts of each quota in `why`; read them with explain_quota_breakdown_of(). */
     json_t *quota[SLOTSHARE_LIMITS_MAX];
     const json_t *queue; /* the row of the longest queue under `why`, on all hosts; NULL: none */
@@ -98,7 +101,7 @@ explain_details_of_limit(const struct findings *facts, const struct slotshare_li
 /** Return why a limit of facts->why refuses the mail. */
 static inline enum slotshare_refusal explain_refusal_of(const struct findings *facts,
                                                         const struct slotshare_limit *limit) {
-    return facts->refusal[limit - facts->why.counter];
+    return facts->verdict[limit - facts->why.counter].refusal;
 }
 
 /** Return what of a rate limit was sent, is assumed, and is set aside; NULL: no bridge has said. */

@@ -14,6 +14,7 @@
 #include "shm/monitor/format/json.h"
 #include "tools/slotshare/explain/advice.h"
 #include "tools/slotshare/explain/explain.h"
+#include "tools/slotshare/explain/refusals.h"
 
 enum { FORMAT_VERSION = 1 }; /* increase it when the meaning of a field changes */
 
@@ -156,7 +157,7 @@ static json_t *origin_fields_json(const struct findings *facts) {
     return json_pack("{s:s, s:b, s:b, s:o, s:o, s:o, s:b, s:o, s:o}",
                      "from", "segment",
                      "session", why->session,
-                     "would_admit", why->would_admit,
+                     "would_admit", explain_cluster_has_room(facts),
                      "reason", text_to_json_string(why->reason),
                      "decided_by", text_to_json_string(explain_decisive_limit(facts)->counter),
                      "holders", snapshot_rows_json(&facts->snapshot, VIEW_SLOTS),

@@ -18,11 +18,8 @@ static bool holds_mail_in_question(const struct findings *facts, const struct pa
         }
     }
 
-    /* A pause of a whole [limit] has its name, and holds all of its mail. */
-    const char *section =
-        explain_details_of_limit(facts, explain_decisive_limit(facts))->section.limit;
-    if (name->kind == PAUSE_TO && explain_asks_about_counter(facts) && !facts->is_behind_relay) {
-        return strcasecmp(name->value, section) == 0;
+    if (explain_asks_about_counter(facts) && !facts->is_behind_relay) {
+        return pause_covers_counter(name, explain_decisive_limit(facts)->counter);
     }
     return name->kind == PAUSE_ALL;
 }
