@@ -327,6 +327,8 @@ class ThreeHosts(SingleHost):
         for names in ("--sender", "bob", "--limit", "a"), ("--limit", "merged", "--rate", "messages"):
             answer = self.type("override", "set", "8", *names, "--for", "1h", node=self.nodes[1], status=78)
             self.assertIn("has other quotas in the new file than now", answer)
+        answer = self.type("quota", "set-used", "limit:a,sender:bob,messages", "3", node=self.nodes[1], status=78)
+        self.assertIn("has other quotas in the new file than now", answer)
 
     def test_a_comment_on_one_member_needs_no_commit(self):
         limits = [limit(name, f"hosts = {host}.example", "message_rate = 9/day") for name, host in zip("abzy", "abab", strict=True)]
