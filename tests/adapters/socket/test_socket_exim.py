@@ -13,6 +13,7 @@ import socket
 import time
 import unittest
 
+from kit import route_programs
 from kit.support import BUILD, CONFIG, HOST, SLOTSHARE, Case, eventually
 
 LIMITS = CONFIG + '[host "shut.example"]\nconnections = 0\n[host "one.example"]\nconnections = 1\n'
@@ -103,9 +104,10 @@ class EximTest(Case):
     def test_a_smarthosts_refusals_throttle_it_and_not_the_recipients_domains(self):
         self.assertEqual(self.refuse_connections_of_smarthost(["a.example", "b.example"] * 3), {"domain:relay.example"})
 
+    @route_programs.needs_adapters
     def test_explain_names_the_throttle_of_a_smarthost(self):
         self.environment["PATH"] = f"{self.folder}:{os.environ['PATH']}"
-        os.chmod(self.write("exim4", "#!/bin/sh\necho 'route_list = * relay.example byname'\n"), 0o755)
+        os.chmod(self.write("exim4", f"#!/bin/sh\n{route_programs.smarthost('relay.example')}\n"), 0o755)
         self.refuse_connections_of_smarthost(["a.example"] * 3)
         eventually("the service has reported", lambda: self.backlog() is not None)
         self.assertIn("domain:relay.example", self.call(SLOTSHARE, "explain", "--json", "b.example")[1])
