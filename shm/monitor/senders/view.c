@@ -415,6 +415,7 @@ static void describe_candidate(const struct sender_survey *survey, struct candid
         has_queue && *candidate->envelope != '\0' && json_array_size(pauses) > 0;
     bool has_mail = has_queue && !field_is_true(queue, "shared") && !waits_by_address;
     has_mail |= field_number(results, "accepted") + field_number(results, "rejected") > 0;
+    has_mail |= json_object_get(queue, "warning") != NULL; /* that mail is in no row of the table */
     size_t i;
     const json_t *limit;
     json_array_foreach(limits, i, limit) {
