@@ -94,6 +94,11 @@ int section_compare(const void *left, const void *right) {
     return order != 0 ? order : strcmp(a->name, b->name);
 }
 
+bool section_is_same(const struct conf_limit *one, const struct conf_limit *other) {
+    return one->scope == other->scope && strcmp(one->binding, other->binding) == 0 &&
+           strcmp(one->name, other->name) == 0;
+}
+
 struct conf_limit *section_find(const struct conf *conf, size_t limits,
                                 const struct conf_limit *same) {
     return array_search(same, conf->limit, limits, sizeof *same, section_compare);

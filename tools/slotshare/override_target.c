@@ -42,15 +42,10 @@ struct candidates {
     size_t count;
 };
 
-static bool is_same_section(const struct conf_limit *limit, const struct conf_limit *other) {
-    return limit->scope == other->scope && strcmp(limit->binding, other->binding) == 0 &&
-           strcmp(limit->name, other->name) == 0;
-}
-
 /* Add the section of a limit, unless the list has it or is full. */
 static void add_candidate(struct candidates *found, const struct conf_limit *limit) {
     for (size_t i = 0; i < found->count; i++) {
-        if (is_same_section(found->limit[i], limit)) {
+        if (section_is_same(found->limit[i], limit)) {
             return;
         }
     }

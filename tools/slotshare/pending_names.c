@@ -21,12 +21,6 @@ struct meaning {
     bool is_unclear;
 };
 
-static bool is_same_section(const struct conf_limit *one, const struct conf_limit *other) {
-    struct conf_limit with_same_option = *other;
-    with_same_option.option = one->option;
-    return section_compare(one, &with_same_option) == 0;
-}
-
 /* Each option of a [limit] has a past of its own. An edit can merge two sections, or swap them. */
 static struct meaning find_meaning(const struct quota_pairs *pairs, const char *name) {
     const struct conf *pending = pairs->next;
@@ -43,7 +37,7 @@ static struct meaning find_meaning(const struct quota_pairs *pairs, const char *
             section_find(pairs->current, pairs->current->limits, limit);
         found.is_unclear |= namesake != NULL && namesake != before;
         if (before != NULL) {
-            found.is_unclear |= found.limit != NULL && !is_same_section(found.limit, before);
+            found.is_unclear |= found.limit != NULL && !section_is_same(found.limit, before);
             found.limit = before;
         }
     }
