@@ -167,6 +167,11 @@ static void set_session_end(const struct segment *segment, uint64_t end) {
     atomic_store_explicit(&segment->header->session_end, end, memory_order_release);
 }
 
+void reload_commit_pending_rules(const struct segment *segment) {
+    override_counter_end_with_limits(segment);
+    caps_activate_pending_rules(segment);
+}
+
 /* Put a configuration in force on a single host. The host's *session* ends when the limits must
  * next change by themselves, such as at the end of an override (reload.h). */
 static int activate_rule_set(const struct segment *segment, uint32_t owner, const struct conf *conf,
@@ -183,8 +188,7 @@ static int activate_rule_set(const struct segment *segment, uint32_t owner, cons
 
     const int result = reload_publish_pending_rules(segment, owner, conf, error);
     if (result == SLOTSHARE_OK) {
-        override_counter_end_with_limits(segment);
-        caps_activate_pending_rules(segment);
+        reload_commit_pending_rules(segment);
     }
 
     set_session_end(segment, result == SLOTSHARE_OK ? new_end : old_end);

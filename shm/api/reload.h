@@ -80,3 +80,6 @@ bool reload_remove_expired_overrides(slotshare *handle);
  * Free it with free().
  * @return NULL: out of memory, or the limits are changing now. */
 void *reload_rules_without_old_overrides(slotshare *handle, size_t *size);
+
+/** Put the pending rule set in force, and end the overrides of the counters that it removes. */
+void reload_commit_pending_rules(const struct segment *segment);
