@@ -123,6 +123,10 @@ const json_t *status_file_find_node(const json_t *status_file, const char *name)
     return field_find_by_name(json_object_get(status_file, "cluster"), name);
 }
 
+bool status_file_has_witness(const json_t *status_file, const char *name) {
+    return field_equals(status_file_find_node(status_file, name), "role", "witness");
+}
+
 const json_t *status_file_find_problem(const json_t *status_file, const char *kind,
                                        const char *about) {
     size_t i;

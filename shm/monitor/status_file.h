@@ -7,6 +7,7 @@
  * file, so readers can ignore the stale file of a dead bridge. Thread-safe.
  */
 #include <jansson.h>
+#include <stdbool.h>
 #include <stdint.h>
 
 /**
@@ -30,6 +31,8 @@ void status_file_refresh(const char *segment, json_t **status_file, uint64_t *ha
 
 /** Return the row of a node in "cluster"; NULL: there is none. */
 const json_t *status_file_find_node(const json_t *status_file, const char *name);
+
+bool status_file_has_witness(const json_t *status_file, const char *name);
 
 /** Return the first entry of a kind in "trouble"; NULL: there is none. about: NULL: any */
 const json_t *status_file_find_problem(const json_t *status_file, const char *kind,

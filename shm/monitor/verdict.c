@@ -33,8 +33,8 @@ static bool member_may_hold_rest(const json_t *status) {
     const json_t *entry;
 
     json_array_foreach(json_object_get(status, "trouble"), i, entry) {
-        const json_t *node = status_file_find_node(status, field_text(entry, "node"));
-        if (field_equals(entry, "kind", "down") && !field_equals(node, "role", "witness")) {
+        if (field_equals(entry, "kind", "down") &&
+            !status_file_has_witness(status, field_text(entry, "node"))) {
             return true;
         }
     }

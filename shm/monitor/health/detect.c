@@ -527,8 +527,7 @@ static bool lacks_session(const struct snapshot *snapshot) {
         return false;
     }
 
-    const json_t *self = status_file_find_node(snapshot->status_file, stat->node);
-    return !field_equals(self, "role", "witness");
+    return !status_file_has_witness(snapshot->status_file, stat->node);
 }
 
 static bool hears_majority(const struct snapshot *snapshot) {

@@ -149,17 +149,12 @@ static void add_stopped_server(const struct snapshot *snapshot, const char *name
     problem_add(out, &facts, "%s does not run", name);
 }
 
-static bool is_witness(const struct snapshot *snapshot) {
-    const json_t *self = status_file_find_node(snapshot->status_file, snapshot->segment.stat.node);
-    return field_equals(self, "role", "witness");
-}
-
 /* The search for connections without a slot misses short ones, so a host that should send under the
  * limits and never does is suspect. On any other host, the mail server may be behind the gate, or
  * only send the mail of cron. A program such as `slotshare run` leaves only its count behind. */
 static bool should_use_limits_but_does_not(const struct snapshot *snapshot) {
     const struct slotshare_segment_stat *stat = &snapshot->segment.stat;
-    if (!stat->bridge_alive || is_witness(snapshot)) {
+    if (!stat->bridge_alive || status_file_has_witness(snapshot->status_file, stat->node)) {
         return false;
     }
 
@@ -465,7 +460,8 @@ json_t *host_list_ways_of_sending(const struct snapshot *snapshot) {
     if (is_in_usual_directory(snapshot->segment.stat.path)) {
         add_installed_servers(ways, /* has_other_way = */ true);
         if (json_array_size(ways) == 0 && snapshot->reports.count == 0 &&
-            snapshot->gate.state != GATE_RUNS && !is_witness(snapshot)) {
+            snapshot->gate.state != GATE_RUNS &&
+            !status_file_has_witness(snapshot->status_file, snapshot->segment.stat.node)) {
             add_installed_servers(ways, /* has_other_way = */ false);
         }
     }
