@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import signal
+import time
 
 from kit.fake_receiver import Receiver
 from kit.trials import fates
@@ -110,6 +111,28 @@ def parts_of_several_batches(t: Trial) -> None:
     t.finish()
     refused = t.servers[0].host.read("/var/log/exim4/mainlog").count("alternate response")
     t.require(refused <= 2, f"{refused} transports were refused, and a second one of a message can make Exim skip the host")
+
+
+@site(*EXIM, short=("exim-light",))
+def parts_beside_a_dead_primary(t: Trial) -> None:
+    """The primary MX host is down, and its retry record is due. A message that exceeds a limit defers no other mail."""
+    t.options.nodes = 1
+    t.mx("mx1.one.example", ["one.example"])
+    t.address("mx1.one.example")
+    t.receiver("mx2.one.example", "one.example", preference=20, message_s=0)
+    t.limit(scope=False, senders=f"from:{SENDER}", recipients=(60, 1))
+    t.start(files={"conf.d/retry/30_exim4-config": "* * F,4d,1s\n"})
+    for _ in range(2):  # the first error leaves no record for other mail
+        t.until_arrived(t.send([(OTHER, people(1))]), "the backup has the message")
+    time.sleep(2)  # for the retry record to be due
+
+    (large,) = t.send([(SENDER, people(70))])
+    await_output(t, f"grep {large.queue_id} /var/log/exim4/mainlog", "leaves in parts")
+    bystanders = t.send([(OTHER, people(1))] * 4)
+    t.finish()
+    for sent in bystanders:
+        t.require("slotshare" not in (log := command(t, f"grep {sent.queue_id} /var/log/exim4/mainlog")), log)
+    t.require(sizes(t, large) == [60, 10], f"the parts are {sizes(t, large)}")
 
 
 @site(*HARAKA)

@@ -45,7 +45,7 @@ struct part *part_of(const struct request *request) {
     return part;
 }
 
-/* Forget what an earlier parent has done. The hold and `oversized` expire by their own times, and
+/* Forget what an earlier parent has done. The hold and `trusted` expire by their own times, and
  * the account is begun at the first batch, from what the last delivery has left. */
 static void begin_delivery_of_part(struct part *part, pid_t parent) {
     cut_begin_delivery(part);
@@ -77,6 +77,12 @@ void part_postpone_for_lack_of_slot(const struct request *request) {
     part->stopped_host = exim_hash(host, 0);
     part->held_until = service_clock() + MIN(hold_ms, HOLD_MAX_MS);
     (void)snprintf(part->host, sizeof part->host, "%s", host);
+}
+
+void part_trust_estimate(const struct request *request) {
+    enum { TRUSTED_MS = 60 * 60 * 1000 };
+    part_of(request)->trusted =
+        (struct estimate){.recipients = request->recipients, .until = service_clock() + TRUSTED_MS};
 }
 
 struct host_notes *host_notes_of(const char *host) {
