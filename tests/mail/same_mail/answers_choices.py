@@ -3,7 +3,9 @@
 
 The seeds form rounds, and each round is a pairwise covering array: each set-up is one of those with the most pairs of choices that
 its round still lacks. A relay can hide the mail from a limit or a pause, whose further choices then prove nothing. So such a
-set-up counts only for the pairs with its route, and for pairs of its own."""
+set-up counts only for the pairs with its route, and for pairs of its own.
+
+Each seed also has a twist: a fault at its end, and the spelling in which it changes things. These take turns."""
 
 import collections
 import functools
@@ -14,7 +16,7 @@ ROUND = 40  # seeds 1 to 40 are the first round
 
 OF_RECEIVERS = ("receiver", "MX host", "named limit")
 CHOICES = {
-    "server": ("postfix", "exim-light"),
+    "server": ("postfix", "exim-light", "haraka"),
     "hosts": ("one", "three, asked at the one that has sent", "three, asked at another"),
     "route": ("direct", "relay", "own route to a relay", "relay_transport"),
     "address": ("public", "private"),
@@ -23,6 +25,12 @@ CHOICES = {
     "measure": ("connections", "rate", "quota", "rate and connections"),
     "state": ("room", "full", "used up", "paused", "overridden", "drained"),
 }
+STOPPED, BRIDGE_DOWN, HOST_DOWN = "the mail server is stopped", "the bridge is down", "another host is down"
+# The other spellings of each kind of name
+SPELLINGS = {"domain": ("{upper}", "{}.", "@{}"), "MX host": ("{upper}", "{}."), "limit": ("{upper}",),
+             "sender": ("{upper}", "login:{}", "Bob <{}>")}
+
+Twist = collections.namedtuple("Twist", "fault spelling")
 
 
 class Setup(collections.namedtuple("Setup", CHOICES)):
@@ -33,9 +41,18 @@ class Setup(collections.namedtuple("Setup", CHOICES)):
     def is_possible(self):
         if self.route == "relay_transport" and (self.server != "postfix" or self.kind == "MX host"):
             return False  # the MX host of a domain in relay_domains is this host
+        if (self.server, self.route) == ("haraka", "relay"):
+            return False  # its plugins for a relay pass mail on without a queue
         if "connections" not in self.measure:
             return self.state != "full"
         return self.kind != "sender" and (self.measure, self.state) != ("connections", "used up")
+
+    @property
+    def named(self):
+        """What an operator names to ask about the mail."""
+        if (self.kind, self.counts) == ("named limit", "together"):
+            return "limit"
+        return self.kind if self.kind in SPELLINGS else "domain"
 
     @property
     def sees_domain(self):
@@ -47,6 +64,21 @@ class Setup(collections.namedtuple("Setup", CHOICES)):
         if self.kind == "MX host":
             return self.route == "direct"
         return self.kind not in OF_RECEIVERS or self.sees_domain
+
+    @property
+    def is_typed(self):
+        """Whether a command with the name leads to the state."""
+        return self.state in ("paused", "overridden")
+
+    @property
+    def has_readable_route(self):
+        """That of Haraka is a plugin's code."""
+        return self.server != "haraka" or self.route == "direct"
+
+    @property
+    def faults(self):
+        """Nothing can tell that Haraka should run."""
+        return [BRIDGE_DOWN, *[STOPPED] * (self.server != "haraka"), *[HOST_DOWN] * (self.hosts != "one")]
 
     @property
     def is_counted(self):
@@ -82,7 +114,8 @@ FIRST = [Setup("exim-light", "one", "relay", "private", "receiver", "apart", "ra
          Setup("exim-light", "three, asked at another", "direct", "private", "MX host", "apart", "rate", "room"),
          Setup("postfix", "one", "own route to a relay", "private", "sender", "apart", "quota", "paused"),
          Setup("exim-light", "one", "relay", "public", "MX host", "together", "quota", "paused"),
-         Setup("postfix", "one", "relay_transport", "public", "receiver", "together", "rate", "paused")]
+         Setup("postfix", "one", "relay_transport", "public", "receiver", "together", "rate", "paused"),
+         Setup("haraka", "one", "own route to a relay", "public", "MX host", "together", "rate", "paused")]
 
 
 @functools.cache
@@ -103,6 +136,24 @@ def draw_round(number):
 def setup_of(seed):
     number, index = divmod(seed - 1, ROUND)
     return draw_round(number)[index]
+
+
+def twist_of(seed):
+    setup, earlier = setup_of(seed), [setup_of(other) for other in range(seed - (seed - 1) % ROUND, seed)]
+    turn = (seed - 1) // ROUND
+    like_hosts = sum((other.server, other.faults) == (setup.server, setup.faults) for other in earlier)
+    like_name = sum(other.named == setup.named and other.is_typed == setup.is_typed for other in earlier)
+    spellings = SPELLINGS[setup.named]
+    return Twist(setup.faults[-(turn + like_hosts + 1) % len(setup.faults)], spellings[-(turn + like_name + 1) % len(spellings)])
+
+
+def describe(seed):
+    twist = twist_of(seed)
+    return f"seed {seed}: {setup_of(seed)}; spelling: {spelled(twist.spelling, 'name')}; then {twist.fault}"
+
+
+def spelled(spelling, name):
+    return spelling.format(name, upper=name.upper())
 
 
 def missing_pairs(seeds):

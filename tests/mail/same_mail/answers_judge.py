@@ -8,14 +8,16 @@ import json
 import shlex
 import time
 
+from kit.polling import poll
 from kit.trials.trial import Stuck
 import answers_reading as reading
-from answers_choices import OF_RECEIVERS
-from answers_scene import CONNECTIONS, DOMAIN, RELAY, SENDER
+from answers_choices import HOST_DOWN, OF_RECEIVERS, STOPPED
+from answers_scene import CONNECTIONS, DOMAIN, QUOTA, RELAY, SENDER, WATCH_S
 
 PENDING = 75
 MORE = 2  # than is used, for the number of an override
 AMPLE = 1000
+PROBE_S = 30  # in which a bridge notices a stopped mail server or a silent host
 
 # is_remedy: the answer offers it for the mail in question
 Offer = collections.namedtuple("Offer", "words lowers source is_remedy")
@@ -41,19 +43,36 @@ class Judge:
         self.ask_to_explain()
         self.insist(self.json_of_explain_is_true)
         self.insist(self.status_is_true)
-        if self.setup.kind == "sender" and scene.ask("slotshare sender --help").status == 0:
+        if self.setup.kind == "sender":
             self.insist(self.view_of_sender_is_true)
+        self.insist(self.spellings_agree)
         self.falsehoods += self.check_is_true()
         with open_page() as page:
             self.insist(self.page_is_true, page)
             for name in {scene.name(), DOMAIN} if self.setup.kind in OF_RECEIVERS else {scene.name()}:
                 self.insist(self.search_is_true, page, name)
+            self.insist(self.search_is_true, page, scene.name(), scene.drawn_name())
         self.follow_questions()
 
         if self.waits and scene.mail_leaves(0):
             self.falsehoods.append("the mail has left, although nothing has changed")
         elif self.waits == self.setup.holds_mail:
             self.follow_changes()
+        if self.falsehoods:
+            return
+
+        self.restore()
+        self.falsehoods += self.set_used_is_true()
+        scene.cause_fault()
+        self.deadline = time.monotonic() + self.settle_s + PROBE_S
+        if scene.twist.fault == STOPPED:
+            self.insist(self.problem_is_shown, "stopped", scene.name())
+            return
+        self.insist(self.would_admit_is_true)
+        if scene.twist.fault == HOST_DOWN:
+            self.insist(self.problem_is_shown, "down")
+            with open_page() as page:
+                self.insist(self.page_agrees_with_explain, page)
 
     def enter_state(self):
         """If the command is refused, the operator types the one that the refusal offers."""
@@ -119,11 +138,49 @@ class Judge:
     def used(self):
         return self.scene.used() if self.setup.is_counted else 0
 
+    def ask_json(self, line):
+        """Return nothing if the command has failed."""
+        answer = self.scene.ask(f"{line} --json")
+        return json.loads(answer.text) if answer.text.startswith("{") else {}
+
+    def would_admit(self):
+        return self.ask_json(f"slotshare explain {self.all_names()}").get("would_admit")
+
     def json_of_explain_is_true(self):
-        answer = self.scene.ask(f"slotshare explain --json {self.all_names()}")
-        admits = json.loads(answer.text)["would_admit"] if answer.status == 0 else None
-        if admits is None or admits == self.waits:
-            yield f"{self.truth()}, but `{answer.question}` has would_admit: {json.dumps(admits)}"
+        if (admits := self.would_admit()) is None or admits == self.waits:
+            yield f"{self.truth()}, but `slotshare explain --json {self.all_names()}` has would_admit: {json.dumps(admits)}"
+
+    def spellings_agree(self):
+        """Each command finds the same in each spelling."""
+        def of_explain(found):
+            return found.get("would_admit"), [limit["counter"] for limit in found.get("counters", ())]
+
+        def of_history(found):
+            return sorted(counter["name"] for counter in found.get("counters", ()))
+
+        def of_sender(found):
+            return [[limit["used"] for limit in view["limits"]] for view in found.get("senders", ()) if view["kind"] == "login"]
+
+        readers = {"explain": of_explain, "history": of_history} | ({"sender": of_sender} if self.setup.kind == "sender" else {})
+        for command, read in readers.items():
+            found = {name: read(self.ask_json(f"slotshare {command} {shlex.quote(name)}")) for name in self.scene.spellings()}
+            yield from (f"`slotshare {command}` finds {found[self.scene.name()]} for {self.scene.name()}, but {what} for {name}"
+                        for name, what in found.items() if what != found[self.scene.name()])
+
+    def set_used_is_true(self):
+        """The number reaches the counter of the mail, in the drawn spelling. Then state the true one again."""
+        def quotas():
+            found = self.ask_json(f"slotshare explain {self.all_names()}").get("counters", ())
+            return {limit["counter"]: limit["cluster_in_use"] for limit in found if limit["limit"] == QUOTA.most}
+
+        scene = self.scene
+        for counter in quotas() if scene.measure is QUOTA and self.setup.state in ("room", "used up") else ():
+            typed = shlex.quote(counter.replace(f":{scene.name()},", f":{scene.drawn_name()},"))
+            for number in self.used() + MORE, self.used():
+                answer = scene.change(f"slotshare quota set-used {typed} {number}", until_committed=False)
+                yield from self.refusal(answer)
+                if not poll(lambda counter=counter, number=number: quotas().get(counter) == number, self.settle_s, 1):
+                    yield f"after `{answer.question}`, the quotas have {quotas()}"
 
     def status_is_true(self):
         """Its table has the mail that is queued under a limit, and it announces a pause if that holds the mail."""
@@ -162,14 +219,43 @@ class Judge:
     def check_is_true(self):
         """No `check` warns of a limit that counts the mail. That of the mail server warns of any other, or of the relay that hides it."""
         header = reading.first_line(self.scene.text)
-        of_server = f"slotshare {self.setup.server.partition('-')[0]} check"
+        of_server = self.scene.check_of_server()
         for question in ("slotshare check", of_server) if self.setup.is_counted else (of_server,):
             answer = self.scene.ask(question)
             warnings = "\n".join(reading.warnings(answer.text + answer.errors))
             if self.setup.is_counted and header in warnings:
                 yield f"{header} counts the mail, but `{question}` says: {warnings}"
-            if not self.setup.is_counted and header not in warnings and RELAY not in warnings:
+            if not self.setup.is_counted and self.setup.has_readable_route and header not in warnings and RELAY not in warnings:
                 yield f"{header} counts no mail, but `{question}` does not say so"
+
+    # After a fault
+
+    def problem_is_shown(self, kind, name=""):
+        """name: `explain` has the problem in its answer for this"""
+        scene = self.scene
+        answer = scene.ask("slotshare status --check --json")
+        found = [entry for entry in json.loads(answer.text)["trouble"] if entry["kind"] == kind]
+        if not found or (answer.status == 0 and self.setup.state != "drained"):
+            yield f"{scene.twist.fault}, but `{answer.question}` exits {answer.status}, with {found}"
+        elif name and self.setup.state != "drained" and found[0]["what"] not in scene.ask(f"slotshare explain {name}").text:
+            yield f"{scene.twist.fault}, but `slotshare explain {name}` does not say so"
+        if not any(entry["kind"] == kind for entry in json.loads(scene.fetch("/status.json"))["trouble"]):
+            yield f"{scene.twist.fault}, but the page does not say so"
+
+    def would_admit_is_true(self):
+        """What a fault costs depends on the time, so an answer counts if it is the same before and after a new message. If mail
+        waits only for the fault, that is an alarm."""
+        scene, admits = self.scene, self.would_admit()
+        waits = scene.try_new_mail(self.settle_s if admits else WATCH_S)
+        if admits in (None, waits) and self.would_admit() == admits:
+            yield f"{scene.twist.fault}, and a new message {'waits' if waits else 'leaves'}, but would_admit is {json.dumps(admits)}"
+        if waits and not self.waits and scene.ask("slotshare status --check").status == 0:
+            yield f"{scene.twist.fault}, and mail waits for that, but `slotshare status --check` exits 0"
+
+    def page_agrees_with_explain(self, page):
+        view = self.find(page, self.scene.name(), self.scene.name())
+        if self.is_counted_by_name() and reading.CLAIMS_ROOM.search(view.headline) and not self.would_admit():
+            yield f"{self.scene.twist.fault}, and `explain` admits no mail, but {view.question} says: {view.headline}"
 
     # The page
 
@@ -178,6 +264,8 @@ class Judge:
         overview = page.overview()
         remedies = self.take_commands(page, overview, is_remedy=True)
         yield from self.denial(overview)
+        if not self.waits and (claim := reading.CLAIMS_PAUSE.search(text := self.scene.fetch("/status.txt"))):
+            yield f"{self.truth()}, but the page's status.txt says: {reading.first_line(text[claim.start():])}"
         if not self.queued() and reading.COUNTS_WAITING.search(overview.headline):
             yield f"no mail is queued, but the page says: {overview.headline}"
 
@@ -198,14 +286,23 @@ class Judge:
         if self.waits and not remedies:
             yield "the mail waits, but neither the page nor its row has a command that ends that"
 
-    def search_is_true(self, page, name):
-        """It never denies that mail waits, and it finds what is used under the name by which the limit counts."""
-        view = page.search(name)
+    @staticmethod
+    def find(page, name, typed):
+        view = page.search(typed)
         if name not in view.headline and (found := [link for link in view.links if name in link[0]]):
-            view = page.go(found[0][1], view.question)
+            return page.go(found[0][1], view.question)
+        return view
+
+    def is_counted_by_name(self):
+        return self.setup.kind != "source address" and self.setup.sees_its_name
+
+    def search_is_true(self, page, name, typed=""):
+        """It never denies that mail waits, and it finds what is used under the name by which the limit counts."""
+        view = self.find(page, name, typed or name)
         yield from self.denial(view)
-        counts_by_name = self.setup.kind != "source address" and self.setup.sees_its_name
-        if name == self.scene.name() and counts_by_name:
+        if name == self.scene.name() and self.is_counted_by_name():
+            if self.waits and reading.CLAIMS_ROOM.search(view.headline):
+                yield f"the mail waits, but {view.question} says: {view.headline}"
             self.take_commands(page, view, is_remedy=True)
             most = self.scene.measure.most
             if self.setup.state in ("room", "full", "used up") and self.used() not in reading.figures(view.text, most):

@@ -9,6 +9,7 @@ import shlex
 WAITS = re.compile(r"(?<!not )(?<!never )\b(waits?|waiting|paused|stopped|used up|is full|at its limit)\b", re.I)
 SHOUTS = re.compile(r"(?<!NOT )(?<!not )\b(WAITS?|PAUSED|STOPPED)\b")
 CLAIMS_PAUSE = re.compile(r"\bPAUSED\b|\bis paused$")
+CLAIMS_ROOM = re.compile(r"\bha(s|ve) room\b")
 DENIES = re.compile(r"\b(no mail|nothing)\b[^;:\n]*?\b(waits?|waiting)\b", re.I)
 COUNTS_WAITING = re.compile(r"\b[1-9]\d* messages?\b[^;:\n]*\bwaits?\b")
 FINDS_NOTHING = re.compile(r"\bis called\b|\bnot found\b|\bno such\b|\bno current\b|\bnothing is (known|counted)\b", re.I)

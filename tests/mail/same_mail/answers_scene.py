@@ -6,14 +6,17 @@ window of an hour or a day, and connections stay open until the scene lets them 
 
 import collections
 import math
+import shlex
 import subprocess
 import threading
 import time
 
 from kit import namespaces
 from kit.polling import poll
+from kit.trials.server_haraka import HOME
 from kit.trials.server_postfix import table
 from alarms_test import Stage
+from answers_choices import BRIDGE_DOWN, SPELLINGS, STOPPED, spelled
 from sender_kinds import login_settings
 from servers import SERVERS
 
@@ -25,6 +28,13 @@ by_relay:
   domains = ! +local_domains
   transport = remote_smtp
   route_list = * {RELAY}
+"""
+HOOKS = f"""\
+exports.hook_mail = (next, connection, [from]) => {{ connection.notes.auth_user = `${{from.user}}@${{from.host}}`; next(); }};
+exports.hook_send_email = (next, hmail) => {{
+    if (ASIDE && '{BYSTANDER}'.endsWith(hmail.todo.mail_from.host)) hmail.todo.notes.outbound_ip = '{{net}}.7';
+    next();
+}};
 """
 WATCH_S = 3  # after the bystander's mail has arrived, so that mail that must not leave has had its chance
 
@@ -38,9 +48,9 @@ Answer = collections.namedtuple("Answer", "question status text errors")
 
 
 class Scene(Stage):
-    def __init__(self, options, layer, folder, setup):
+    def __init__(self, options, layer, folder, setup, twist):
         super().__init__(options, SERVERS[setup.server], layer, folder, with_slotshare=True)
-        self.setup, self.transcript = setup, [str(setup)]
+        self.setup, self.twist, self.transcript = setup, twist, [f"{setup}; {twist}"]
         self.next_status = math.inf
         self.measure = {"connections": CONNECTIONS, "quota": QUOTA}.get(setup.measure, CONNECTIONS if setup.state == "full" else RATE)
         self.gate, self.slow, self.mail = threading.Event(), [], []
@@ -70,6 +80,8 @@ class Scene(Stage):
         super().write_limits()
 
     def settings(self):
+        if self.setup.server == "haraka":
+            return self.settings_of_haraka()
         settings = login_settings(self.setup.server) | {"relay": f"{RELAY}:25" if self.setup.route == "relay" else ""}
         return settings | (self.settings_of_postfix() if self.setup.server == "postfix" else self.settings_of_exim(settings["files"]))
 
@@ -90,6 +102,14 @@ class Scene(Stage):
             settings |= {"macros": f"OWN_NET = {{net}}\nSLOTSHARE_SETTINGS = source={interface}\n",
                          "transport": f"  interface = {interface}\n"}
         return settings
+
+    def settings_of_haraka(self):
+        relay = "" if self.setup.route == "direct" else f"{RELAY}:25"
+        return {"relay": relay, "can_relay": bool(relay), "code": HOOKS.replace("ASIDE", str(self.counts_by_address()).lower()),
+                "files": {"slotshare.ini": "[bindings]\n{net}.7 = {net}.7\n"} if self.counts_by_address() else {}}
+
+    def check_of_server(self):
+        return f"slotshare {self.setup.server.partition('-')[0]} check" + f" --folder {HOME}" * (self.setup.server == "haraka")
 
     # The limit
 
@@ -123,9 +143,16 @@ class Scene(Stage):
 
     def name(self):
         """Return what an operator calls the mail in question."""
-        if (self.setup.kind, self.setup.counts) == ("named limit", "together"):
-            return LIMIT
-        return {"MX host": MX, "sender": SENDER}.get(self.setup.kind, DOMAIN)
+        return {"domain": DOMAIN, "MX host": MX, "limit": LIMIT, "sender": SENDER}[self.setup.named]
+
+    def spellings(self):
+        return [self.name(), *(spelled(spelling, self.name()) for spelling in SPELLINGS[self.setup.named])]
+
+    def drawn_name(self):
+        return spelled(self.twist.spelling, self.name())
+
+    def respell(self, line):
+        return shlex.join(self.drawn_name() if word == self.name() else word for word in shlex.split(line))
 
     def is_of_bystander(self, text):
         return any(name in text for name in (BYSTANDER.partition("@")[0], OTHER_DOMAIN, OTHER_MX, f"{self.asked.net}.7"))
@@ -159,10 +186,10 @@ class Scene(Stage):
             self.use(self.measure.part)
         if state == "paused":
             option = {"sender": f"--from {SENDER}", "source address": "--all-mail"}.get(self.setup.kind, f"--to {self.name()}")
-            return self.change(f"slotshare pause {option}")
+            return self.change(self.respell(f"slotshare pause {option}"))
         if state == "overridden":
             rate = self.measure.rate and f" --rate {self.measure.rate}"
-            return self.change(f"slotshare override set 0 {self.form()[1].format(address=self.address)}{rate} --for 1h")
+            return self.change(self.respell(f"slotshare override set 0 {self.form()[1].format(address=self.address)}{rate} --for 1h"))
         return self.change("slotshare drain") if state == "drained" else None
 
     def undo(self):
@@ -173,6 +200,15 @@ class Scene(Stage):
         self.change("slotshare override clear --all")
         if not (self.setup.holds_mail and self.setup.state in ("used up", "paused", "drained")):
             self.until_arrived(self.mail, "mail leaves after `slotshare override clear --all`")
+
+    def cause_fault(self):
+        self.note(self.twist.fault)
+        if self.twist.fault == STOPPED:
+            self.asked.stop()
+        elif self.twist.fault == BRIDGE_DOWN:
+            self.asked.bridge.kill()
+        else:
+            self.servers[0].host.kill(lambda _: True)
 
     # The operator
 
@@ -202,8 +238,9 @@ class Scene(Stage):
 
     def send_by(self, server, sender, recipients):
         everyone, self.servers = self.servers, [server]
+        login = sender * (self.setup.server != "haraka")  # there, a hook sets it
         try:
-            return self.send([(sender, some) for some in recipients], login=sender) if recipients else []
+            return self.send([(sender, some) for some in recipients], login=login) if recipients else []
         finally:
             self.servers = everyone
 
@@ -224,6 +261,14 @@ class Scene(Stage):
             self.until_arrived(self.send_by(host, BYSTANDER, [f"ben@{OTHER_DOMAIN}"]), "the bystander's mail has arrived")
         waits = not self.mail_leaves(WATCH_S if should_wait else self.options.patience)
         self.note(f"the mail {'waits' if waits else 'has left'}; {self.used()} are used")
+        return waits
+
+    def try_new_mail(self, within_s):
+        """After a fault, which can hold the bystander's mail, too. Return whether a new message of Bob's waits."""
+        self.send_by(self.asked, BYSTANDER, [f"ben@{OTHER_DOMAIN}"])
+        self.mail = self.send_by(self.asked, SENDER, [f"ann@{DOMAIN}"])
+        waits = not self.mail_leaves(within_s)
+        self.note(f"a new message {'waits' if waits else 'has left'}")
         return waits
 
     def mail_leaves(self, within_s):

@@ -21,7 +21,15 @@ class Choices(unittest.TestCase):
         self.assertEqual({(one[1], other[1]) for one, other in pairs - answers_choices.ALL_PAIRS},
                          {("sender", "connections"), ("sender", "rate and connections"), ("sender", "full"),
                           ("connections", "used up"), ("rate", "full"), ("quota", "full"),
-                          ("exim-light", "relay_transport"), ("relay_transport", "MX host")})
+                          ("exim-light", "relay_transport"), ("relay_transport", "MX host"),
+                          ("haraka", "relay_transport"), ("haraka", "relay")})
+
+    def test_a_round_has_each_fault_with_each_server_and_each_spelling(self):
+        drawn = [(answers_choices.setup_of(seed), answers_choices.twist_of(seed)) for seed in range(1, 1 + answers_choices.ROUND)]
+        self.assertEqual({(setup.server, twist.fault) for setup, twist in drawn},
+                         {(setup.server, fault) for setup in answers_choices.POSSIBLE for fault in setup.faults})
+        self.assertEqual({(setup.named, twist.spelling) for setup, twist in drawn},
+                         {(named, spelling) for named, spellings in answers_choices.SPELLINGS.items() for spelling in spellings})
 
 
 class Reading(unittest.TestCase):
