@@ -19,7 +19,7 @@
 #include "base/macros.h"
 #include "shm/monitor/bypass/detect_bypass.h"
 #include "shm/monitor/health/clock_jump.h"
-#include "shm/monitor/health/host.h"
+#include "shm/monitor/health/server_probe.h"
 #include "tools/slotshare/adapter_problems.h"
 #include "tools/slotshare/bridge_client.h"
 #include "tools/slotshare/config_file.h"
@@ -120,11 +120,14 @@ static void check_files(const struct bridge_client *client, const struct snapsho
  * repair, before the bridge has checked again. */
 static void repeat_host_checks(const struct bridge_client *client, const struct snapshot *snapshot,
                                struct conf **file, struct problem_list *out) {
-    static const char *const kinds[] = {"stopped", "postfix", "exim", "two-files"};
+    static const char *const kinds[] = {"stopped", "two-files"};
 
     /* Only root's results replace the bridge's, because other users can see less than it. */
     for (size_t i = 0; i < ARRAY_SIZE(kinds) && geteuid() == 0; i++) {
         problem_remove(out, problem_list_find(out, kinds[i], out->node, NULL));
+    }
+    for (size_t i = 0; server_probes[i] != NULL && geteuid() == 0; i++) {
+        problem_remove(out, problem_list_find(out, server_probes[i]->command, out->node, NULL));
     }
     host_check_mail_servers(client->path, snapshot, out);
 

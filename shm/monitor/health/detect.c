@@ -41,6 +41,7 @@
 #include "shm/monitor/health/host.h"
 #include "shm/monitor/health/limit_problems.h"
 #include "shm/monitor/health/mail_problems.h"
+#include "shm/monitor/health/server_probe.h"
 #include "shm/monitor/pauses.h"
 #include "shm/monitor/snapshot_mail.h"
 #include "shm/monitor/suggested_command.h"
@@ -270,20 +271,19 @@ static void add_pace_notes(const struct snapshot *snapshot, struct problem_list 
 
 /* Name the mail server if the first process without a slot belongs to one. This goes by its user,
  * because the bridge cannot see the programs of other users. */
-static void add_bypassing_program(const json_t *process, struct problem_facts *facts,
+static void add_bypassing_program(const json_t *process, struct problem_facts facts,
                                   struct problem_list *out) {
-    if (field_equals(process, "user", "postfix")) {
-        facts->advice = "there, run";
-        facts->command = "sudo slotshare postfix on";
-        problem_add(out, facts, "%s ignores the limits, and does not ask for slots", "Postfix");
-    } else if (field_equals(process, "user", "Debian-exim") ||
-               field_equals(process, "user", "exim")) {
-        facts->advice = "there, run";
-        facts->command = "sudo slotshare exim on";
-        problem_add(out, facts, "%s ignores the limits, and does not ask for slots", "Exim");
-    } else {
-        problem_add(out, facts, "a program does not ask for slots");
+    const struct server_probe *server = probe_of_user(field_text(process, "user"));
+    char command[64];
+    if (server == NULL) {
+        problem_add(out, &facts, "a program does not ask for slots");
+        return;
     }
+
+    (void)snprintf(command, sizeof command, "sudo slotshare %s on", server->command);
+    facts.advice = "there, run";
+    facts.command = command;
+    problem_add(out, &facts, "%s ignores the limits, and does not ask for slots", server->name);
 }
 
 /* Add SMTP connections without a slot, from the result of bypass_detect_once(). */
@@ -315,7 +315,7 @@ static void add_bypass_problem(const json_t *found, struct problem_list *out) {
     facts.advice = "let it use slotshare (slotshare postfix on, exim on or haraka on), or "
                    "enable slotshare-gate; if that is no receiver, add this to [node] and reload";
     facts.command = command;
-    add_bypassing_program(first, &facts, out);
+    add_bypassing_program(first, facts, out);
 }
 
 /* Add slots without a connection. A mail server that sends through a proxy has these for a while,

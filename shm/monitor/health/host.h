@@ -12,15 +12,14 @@
 
 #define PROBLEM_NOT_ON "off" /**< `about` of a mail server for which slotshare is not turned on */
 
-/** Add each mail server that `slotshare postfix on` or `exim on` has set up, and that has no
+/** Add each mail server that `slotshare COMMAND on` has set up, and that has no
  * process or lacks a part of slotshare, and one for which that command was forgotten. Only a
  * segment in the usual directory has such servers. */
 void host_check_mail_servers(const char *segment_path, const struct snapshot *snapshot,
                              struct problem_list *out);
 
-/** Return whether Postfix is on and runs, but shows no sign of the shim. Only its daemons
- * load that, so this is normal for a moment after `postfix start`. */
-bool host_postfix_may_be_starting(const struct snapshot *snapshot);
+/** Return whether a server is set up and runs, but shows no sign of its adapter yet. */
+bool host_server_may_be_starting(const struct snapshot *snapshot);
 
 /**
  * List the ways by which this host is known to send mail, for the answer of `slotshare pause`.
@@ -29,8 +28,6 @@ bool host_postfix_may_be_starting(const struct snapshot *snapshot);
  *         whether it asks for slots; and for a mail server "relay" and "lifetime_s", if known
  */
 json_t *host_list_ways_of_sending(const struct snapshot *snapshot);
-#define WAY_POSTFIX "Postfix"
-#define WAY_EXIM "Exim"
 #define WAY_GATE "the gate"
 #define WAY_BYPASS "a program" /**< that has SMTP connections without a slot */
 
@@ -57,6 +54,9 @@ bool host_process_matches(pid_t pid, const char *name, const char *argument);
 /** Return whether it is certain that no process has this name, and an argument that matches.
  * @param name, argument  patterns of fnmatch(3) */
 bool host_lacks_process(const char *name, const char *argument);
+
+/** @return a process with this name; 0: there is none; -1: unknown */
+pid_t host_find_process(const char *name);
 
 /** The control groups of a process, which differ for each unit of systemd. */
 struct control_groups {

@@ -10,12 +10,14 @@ import unittest
 from kit import namespaces
 from kit.holder_report import reporting
 from kit.members import start_bridge
+from kit.route_programs import needs_adapters
 from kit.support import FULL, SLOTSHARE, Case, eventually
 
 MEMBERS = "[cluster]\ntls = off\nmember mta1 = tcp://127.0.0.1:7001\nwitness w = tcp://127.0.0.1:7002\n"
 USUAL = "/run/slotshare"  # only a segment there belongs to the mail servers of the host
 
 
+@needs_adapters
 class Forgotten(Case):
     def begin(self, node):
         """Start a cluster of which this host is `node`, and programs with the names of Exim and of Postfix's client."""

@@ -1,0 +1,61 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/**
+ * An adapter that is missing cannot report that, and the confined bridge cannot ask one. So an
+ * adapter can bring a *probe*, which the build links into this library, and which only reads /proc
+ * and its server's files in their usual places. mail_servers.c draws the conclusions, and knows no
+ * server itself. As all of host.h, a probe is thread-safe, and takes what it may not read as
+ * healthy.
+ */
+#include "shm/monitor/health/host.h"
+#include "shm/monitor/suggested_command.h"
+
+#define USUAL_DIRECTORY "/run/slotshare/"
+#define ANY_ARGUMENT "*" /**< for host_lacks_process() */
+
+/** What a server that is on lacks of slotshare. */
+struct server_fault {
+    const char *what; /**< NULL: nothing */
+    const char *cost, *about;
+    enum problem_level level;
+    const char *awaits_warning; /**< it counts only once its holder warns about this; NULL: now */
+};
+
+struct server_state {
+    const char *program;  /**< its command, and its unit of systemd */
+    bool is_on;           /**< `slotshare COMMAND on` has set it up */
+    bool obeys;           /**< it asks for slots, or will after its start */
+    bool may_be_starting; /**< it does not obey yet, which is normal for a moment */
+    bool is_local_only;
+    char relay[SLOTSHARE_DOMAIN_MAX + 1]; /**< the usual one, for other members; "": none */
+    struct server_fault fault;
+};
+
+struct server_probe {
+    const char *name, *command;  /**< as in its adapter.json */
+    const char *daemon;          /**< a pattern for the name of its process */
+    const char *start_arguments; /**< of its program, on a host without systemd */
+    const char *users[2];        /**< that make its connections */
+
+    /** @return false: the server is not installed */
+    bool (*look)(struct server_state *out);
+
+    /** Return whether a server that is not on shows signs that it should be. */
+    bool (*seems_forgotten)(bool is_member);
+};
+
+/** Those of the adapters in this build, and then NULL. */
+extern const struct server_probe *const server_probes[];
+
+/** @return NULL: no probe has this user */
+const struct server_probe *probe_of_user(const char *user);
+
+/** @return false and errno */
+bool probe_exists(const char *path);
+
+/** Count the lines of a file that match a pattern, ignoring comments, indentation and case. */
+int probe_count_lines(const char *path, const char *pattern);
+
+/** Write the first host of a file's last line "NAME = VALUE", without brackets and port. Without
+ * such a line, `out` stays as it is. */
+void probe_read_host(const char *path, const char *name, char out[SLOTSHARE_DOMAIN_MAX + 1]);
