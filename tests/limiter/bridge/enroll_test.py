@@ -376,10 +376,11 @@ class Parsers(unittest.TestCase):
 class Drain(unittest.TestCase):
     def test_join_accepts_what_the_check_of_exim_accepts(self):
         host = mock.Mock(path="usual", files=lambda: {"": ""})
-        host.drain_for_exim = lambda: Host.drain_for_exim(host)
-        for drain, answer, warning in ((599, (0, "600 900"), "needs at least 600"), (600, (0, "600 900"), "^$"),
+        host.drain_for_server = lambda: Host.drain_for_server(host)
+        for drain, answer, warning in ((599, (0, "600 900"), "Pigeon needs at least 600"), (600, (0, "600 900"), "^$"),
                                        (30, (69, "no adapters"), "^$")):
-            with (mock.patch.multiple("enrollment.host", CONFIGS=["usual"], call=mock.Mock(return_value=answer)),
+            with (mock.patch.multiple("enrollment.host", CONFIGS=["usual"], call=mock.Mock(return_value=answer),
+                                      adapters=lambda: {"pigeon": {"name": "Pigeon"}}),
                   contextlib.redirect_stderr(io.StringIO()) as errors):
                 join.warn_of_shorter_drain(host, {"files": {"": f"[cluster]\ndrain = {drain}\n"}})
             self.assertRegex(errors.getvalue(), warning)

@@ -21,6 +21,7 @@ import tempfile
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from typing import NamedTuple
 
 import usual_file
 
@@ -34,6 +35,19 @@ BRIDGE_UNIT, ENROLL_UNIT = "slotshare-bridge", "slotshare-enroll"
 FORMAT = 1
 FIRST_COPY = ".before-cluster"  # is never replaced
 COMMIT_SECONDS = 120
+
+
+class Drain(NamedTuple):
+    """In seconds; 0: any."""
+    least: int = 0
+    chosen: int = 0
+    server: str = ""
+
+
+def adapters() -> dict[str, Message]:
+    """Return the description of each adapter that has a command, by that command."""
+    files = sorted(BIN.parent.glob("share/slotshare/adapters/*.json"))
+    return {path.stem: json.loads(read(path)) for path in files if (BIN / f"slotshare-{path.stem}").exists()}
 
 
 def call(*command: str | Path) -> tuple[int, str]:
@@ -276,13 +290,15 @@ class Host:
 
     # ---- services ----
 
-    def drain_for_exim(self) -> tuple[int, int]:
-        """Return the least timer that this host's Exim needs, and the one to choose.
-
-        0: it is not under these limits, or the adapters are not installed."""
-        status, text = call(BIN / "slotshare", "exim", "__drain") if self.path in CONFIGS else (0, "0 0")
-        least, chosen = map(int, text.split()) if status == 0 else (0, 0)
-        return least, chosen
+    def drain_for_server(self) -> Drain:
+        """Return the longest timer that a mail server under these limits needs."""
+        found = [Drain()]
+        for command, adapter in adapters().items() if self.path in CONFIGS else ():
+            status, text = call(BIN / f"slotshare-{command}", "__drain")
+            if status == 0:
+                least, chosen = map(int, text.split())
+                found.append(Drain(least, chosen, adapter["name"]))
+        return max(found)
 
     def has_units(self) -> bool:
         return self.path in CONFIGS and Path("/run/systemd/system").is_dir()
@@ -372,7 +388,7 @@ class Host:
 
 def next_step() -> str:
     path = f"{os.environ.get('PATH', '')}:/usr/sbin"
-    found = [words for program, words in (("postconf", "postfix"), ("exim4", "exim"), ("exim", "exim"), ("haraka", "haraka"))
-             if shutil.which(program, path=path)]
+    known = adapters()
+    found = [command for command, adapter in known.items() if any(shutil.which(name, path=path) for name in adapter.get("programs", ()))]
     return ("Unless you have done so, put this host's mail server under the limits:\n"
-            f"    sudo slotshare {found[0] if found else 'postfix|exim|haraka'} on")
+            f"    sudo slotshare {'|'.join(found or known)} on") * bool(known)

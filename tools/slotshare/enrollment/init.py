@@ -9,7 +9,7 @@ from . import certificates, config, protocol
 from .addresses import default_address, is_local
 from .authority import Authority
 from .base import REFUSED, UNAVAILABLE, USAGE, Failure, number, parse, read
-from .host import Host, call, next_step, wait_for
+from .host import Drain, Host, call, next_step, wait_for
 from .protocol import BRIDGE_PORT, ENROLL_PORT, Message
 
 HELP = """Usage: slotshare init [OPTION]...
@@ -84,7 +84,7 @@ def found(host: Host, port: int, enroll_port: int, days: int) -> None:
         raise Failure(REFUSED, f"{host.key} is there already. Move it away, or write [cluster] yourself to use it")
     replicate = config.get(host.files(), "cluster", "replicate") or "outbound_domains"
     settings = {"replicate": replicate, f"member {name}": protocol.bridge_url(address, port)}
-    drain = 0 if config.get(host.files(), "cluster", "drain") else host.drain_for_exim()[1]
+    _, drain, server = Drain() if config.get(host.files(), "cluster", "drain") else host.drain_for_server()
     if drain:
         settings["drain"] = str(drain)
     files = host.as_member(config.put(host.files(), "cluster", settings), name)
@@ -97,7 +97,7 @@ def found(host: Host, port: int, enroll_port: int, days: int) -> None:
     host.save_public(host.certificate, authority.issue(certificates.request(key), name))
     host.save(files)  # last, so that an interrupted run begins again
     if drain:
-        print(f"Exim can wait long for a receiver, so [cluster] has drain = {drain}: the slots of a host that dies stay unused for "
+        print(f"{server} can wait long for a receiver, so [cluster] has drain = {drain}: the slots of a host that dies stay unused for "
               f"{drain // 60} minutes.", file=sys.stderr)
 
 

@@ -83,9 +83,9 @@ def warn_of_shorter_drain(host: Host, answer: Message) -> None:
     if theirs < own:
         print(f"warning: drain = {own:g} in {host.path} becomes the cluster's {theirs:g}, so a connection that lasts longer can "
               f"exceed a limit. {RAISE_DRAIN}", file=sys.stderr)
-    elif not own and theirs < (needed := host.drain_for_exim()[0]):
-        print(f"warning: the cluster has drain = {theirs:g}, but this host's Exim needs at least {needed}, or a slow delivery can "
-              f"exceed a limit. {RAISE_DRAIN}", file=sys.stderr)
+    elif not own and theirs < (needed := host.drain_for_server()).least:
+        print(f"warning: the cluster has drain = {theirs:g}, but this host's {needed.server} needs at least {needed.least}, or a slow "
+              f"delivery can exceed a limit. {RAISE_DRAIN}", file=sys.stderr)
 
 
 def open_port(host: Host, address: str, port: int) -> contextlib.AbstractContextManager[socket.socket | None]:
