@@ -9,6 +9,7 @@ SOURCE = Path(os.environ["SLOTSHARE_SOURCE"])
 BUILD = Path(os.environ["SLOTSHARE_BUILD"])
 BIN = BUILD / "bin"
 HAS_ADAPTERS = (BIN / "slotshare-socket").exists()
+SELECT = BUILD / "libexec/slotshare/slotshare-select"
 PYTHON_ADAPTER = SOURCE / "tools/adapters/python"
 COMMAND_MODULES = BUILD / "share/slotshare"  # of the commands that are scripts
 

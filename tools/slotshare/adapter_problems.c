@@ -14,7 +14,6 @@
 #include "shm/util/json_fields.h"
 #include "tools/slotshare/adapters.h"
 #include "tools/slotshare/server_query.h"
-#include "tools/slotshare/subprocess.h"
 
 /* @param about  "": none is meant */
 static const struct problem *find_problem_of_holder(const struct problem_list *problems,
@@ -43,20 +42,29 @@ static void add_entry(const char *command, const json_t *entry, bool lacks_segme
     }
 }
 
-/* The adapter limits its own waits, because on a busy host, its mere start can take seconds. */
+static json_t *describe_silence(const json_t *adapter) {
+    return json_pack("[{s:o, s:s, s:s, s:o}]", "what",
+                     json_sprintf("%s has not answered within %d s", field_text(adapter, "name"),
+                                  SERVER_QUERY_PATIENCE_S),
+                     "cost", "the mail server's settings and routes are not checked", "advice",
+                     "see what this waits for", "command",
+                     json_sprintf("slotshare %s check", field_text(adapter, "command")));
+}
+
 static void add_problems_of_adapter(const json_t *adapter, bool lacks_segment,
                                     struct problem_list *out) {
     const char *command = field_text(adapter, "command");
 
-    json_t *entries = subprocess_ask_own_command(command, "__problems");
-    if (field_is_true(json_array_get(entries, 0), "is_unanswered")) {
-        server_query_give_up();
-    }
+    json_t *entries = adapter_ask(adapter, "__problems", /* question = */ NULL, ADAPTER_IN_TIME);
 
     /* As root, the adapter has asked the holder, so its answer replaces the one in the list. */
     const bool is_on = problem_list_find(out, command, out->node, PROBLEM_NOT_ON) == NULL;
     if (entries != NULL && is_on && geteuid() == 0) {
         problem_remove(out, problem_list_find(out, command, out->node, NULL));
+    }
+
+    if (entries == NULL && server_query_has_given_up()) {
+        entries = describe_silence(adapter);
     }
 
     size_t i;

@@ -9,7 +9,10 @@
 #include <string.h>
 #include <unistd.h>
 
+#include "shm/monitor/status_file.h"
 #include "shm/util/json_fields.h"
+#include "tools/slotshare/commands.h"
+#include "tools/slotshare/server_query.h"
 #include "tools/slotshare/subprocess.h"
 
 void adapters_find_file(const char *name, char path[PATH_MAX]) {
@@ -76,17 +79,42 @@ bool adapter_serves_directory(const json_t *adapter, const char *directory) {
     return is_usual && *field_text(adapter, "command") != '\0' && adapter_is_present(adapter);
 }
 
-/* Run a private verb of each adapter's command, and show the lines that it has for the operator. */
-static void print_lines_of_adapters(const char *directory, const char *verb) {
+json_t *adapter_ask(const json_t *adapter, const char *verb, const json_t *question,
+                    enum adapter_patience patience) {
+    char own_path[PATH_MAX];
+    char script[2 * PATH_MAX];
+    const char *const arguments[] = {script, verb, NULL};
+
+    subprocess_find_own_program(own_path);
+    (void)snprintf(script, sizeof script, "%s-%s", own_path, field_text(adapter, "command"));
+    if (patience == ADAPTER_IN_TIME) {
+        return server_query_program(field_text(adapter, "name"), arguments, question);
+    }
+    return subprocess_ask(&(struct subprocess_program){arguments, question});
+}
+
+json_t *adapters_question_on_logins(const struct bridge_client *client) {
+    json_t *status_file = status_file_read(client->path);
+    json_t *question = json_pack("{s:O*}", "trouble", json_object_get(status_file, "trouble"));
+
+    json_decref(status_file);
+    return question;
+}
+
+/* Ask each adapter, and show the lines that it has for the operator. */
+static void print_lines_of_adapters(const struct bridge_client *client, const char *verb,
+                                    json_t *(*make_question)(const struct bridge_client *),
+                                    enum adapter_patience patience) {
     size_t i;
     const json_t *adapter;
 
     json_array_foreach(adapters_all(), i, adapter) {
-        if (!adapter_serves_directory(adapter, directory)) {
+        if (!adapter_serves_directory(adapter, client->directory)) {
             continue;
         }
 
-        json_t *lines = subprocess_ask_own_command(field_text(adapter, "command"), verb);
+        json_t *question = make_question(client);
+        json_t *lines = adapter_ask(adapter, verb, question, patience);
         size_t k;
         const json_t *line;
         json_array_foreach(lines, k, line) {
@@ -95,13 +123,14 @@ static void print_lines_of_adapters(const char *directory, const char *verb) {
             }
         }
         json_decref(lines);
+        json_decref(question);
     }
 }
 
-void adapters_follow_limits(const char *directory) {
-    print_lines_of_adapters(directory, "__follow");
+void adapters_follow_limits(const struct bridge_client *client) {
+    print_lines_of_adapters(client, "__follow", describe_limits_in_force, ADAPTER_TO_ITS_END);
 }
 
-void adapters_warn_of_lost_logins(const char *directory) {
-    print_lines_of_adapters(directory, "__lost_logins");
+void adapters_warn_of_lost_logins(const struct bridge_client *client) {
+    print_lines_of_adapters(client, "__lost_logins", adapters_question_on_logins, ADAPTER_IN_TIME);
 }

@@ -18,7 +18,6 @@
 #include <stdlib.h>
 #include <string.h>
 #include <strings.h>
-#include <sysexits.h>
 
 #include "conf/base/parser.h"
 #include "shm/monitor/suggested_command.h"
@@ -26,7 +25,6 @@
 #include "tools/slotshare/adapters.h"
 #include "tools/slotshare/commands.h"
 #include "tools/slotshare/routes.h"
-#include "tools/slotshare/server_query.h"
 
 /* Return whether this host's mail server uses the segment. One in a private directory is not the
  * mail server's, unless MAIL_CONFIG names a private Postfix, too. */
@@ -171,11 +169,11 @@ static void warn_of_unlimited_smarthosts(const struct conf *conf, const char *se
  * @param direct_has_hosts  assume that a domain which bypasses the relay has any MX hosts. Its
  *                          transport is often a local one instead */
 static bool misses_next_hops(const struct conf *conf, const struct conf_limit *limit,
-                             const char *server, bool direct_has_hosts) {
+                             const json_t *survey, bool direct_has_hosts) {
     size_t i;
     const json_t *hop;
 
-    json_array_foreach(json_object_get(routes_survey(server), "next_hops"), i, hop) {
+    json_array_foreach(json_object_get(survey, "next_hops"), i, hop) {
         const bool is_host =
             field_is_true(hop, "is_direct") ? !direct_has_hosts : field_is_true(hop, "is_host");
         if (!misses_relay(conf, limit, field_text(hop, "name"), is_host)) {
@@ -185,10 +183,10 @@ static bool misses_next_hops(const struct conf *conf, const struct conf_limit *l
     return true;
 }
 
-static bool certainly_misses_all_mail(const struct conf *conf, const struct conf_limit *limit,
-                                      const char *server) {
-    return field_is_true(routes_survey(server), "is_complete") &&
-           misses_next_hops(conf, limit, server, /* direct_has_hosts = */ true);
+bool limit_misses_all_mail(const struct conf *conf, const struct conf_limit *limit,
+                           const json_t *survey) {
+    return field_is_true(survey, "is_complete") &&
+           misses_next_hops(conf, limit, survey, /* direct_has_hosts = */ true);
 }
 
 /* Warn if some limit applies neither to the relay nor to any other route. The warning names one
@@ -199,7 +197,8 @@ static void warn_of_limits_behind_relay(const struct conf *conf, const struct re
     for (const struct conf_limit *limit = conf->limit; limit < conf->limit + conf->limits;
          limit++) {
         if (limit->limit < 0 || !misses_relay(conf, limit, relay->name, relay->is_host) ||
-            !misses_next_hops(conf, limit, relay->server, /* direct_has_hosts = */ false)) {
+            !misses_next_hops(conf, limit, routes_survey(relay->server),
+                              /* direct_has_hosts = */ false)) {
             continue;
         }
 
@@ -218,30 +217,6 @@ static void warn_of_limits_behind_relay(const struct conf *conf, const struct re
     }
 }
 
-/* This fails a check, so it must be certain. Another member of a cluster, a table that cannot be
- * listed, or the program behind a binding can have the mail of such a limit. */
-static void print_defeated_limits(const struct conf *conf, const struct relay *relay) {
-    char header[CONF_SECTION_TEXT], last[CONF_SECTION_TEXT] = "";
-
-    for (size_t i = 0; !conf->clustered && i < conf->limits; i++) {
-        const struct conf_limit *limit = &conf->limit[i];
-        const bool is_defeated = limit->limit >= 0 &&
-                                 certainly_misses_all_mail(conf, limit, relay->server) &&
-                                 !conf_line_is_in_provider_list(conf, limit->line) &&
-                                 section_matches_name(conf, limit, PART_BINDING, NULL);
-
-        /* A section has an element for each of its limits. */
-        if (is_defeated && strcmp(section_format_header(limit, header), last) != 0) {
-            print_line(stdout,
-                       "%s does not obey %s, because it sends that mail through %s. Limit the "
-                       "relay instead, or see \"With a relay\" in docs/mta/%s.md",
-                       relay->server, header, relay->name,
-                       field_text(adapter_named(relay->server), "command"));
-            memcpy(last, header, sizeof last);
-        }
-    }
-}
-
 bool relay_defeats_section(const char *server, const struct conf *conf, const char *section,
                            struct relay *relay) {
     char header[CONF_SECTION_TEXT];
@@ -249,25 +224,10 @@ bool relay_defeats_section(const char *server, const struct conf *conf, const ch
     *relay = routes_usual_relay(server);
     for (size_t i = 0; relay->name[0] != '\0' && i < conf->limits; i++) {
         if (strcmp(section_format_header(&conf->limit[i], header), section) == 0) {
-            return certainly_misses_all_mail(conf, &conf->limit[i], server);
+            return limit_misses_all_mail(conf, &conf->limit[i], routes_survey(server));
         }
     }
     return false;
-}
-
-int list_limits_behind_relay(const char *path) {
-    struct conf_errors errors = {0};
-    struct conf *conf = NULL;
-    struct relay relay;
-
-    (void)conf_load(path, &conf, &errors);
-    conf_errors_free(&errors);
-    if (conf != NULL && find_hiding_relay(&relay)) {
-        print_defeated_limits(conf, &relay);
-    }
-
-    conf_free(conf);
-    return command_flush_stdout("slotshare", server_query_has_given_up() ? EX_TEMPFAIL : EX_OK);
 }
 
 /* Return the file's [limit] that an override names, or else the override's own section. */

@@ -19,10 +19,9 @@ void warn_of_ineffective_override(const struct conf *conf, const struct conf_ove
 bool relay_defeats_section(const char *server, const struct conf *conf, const char *section,
                            struct relay *relay);
 
-/** `slotshare __behind_relay FILE`, for `slotshare postfix check`: print a line for each of the
- * operator's own limits that the mail server's relay certainly defeats.
- * @return the exit status; EX_TEMPFAIL: the server has not answered in time */
-int list_limits_behind_relay(const char *path);
+/** Return whether a limit certainly applies to no next hop of a survey (routes.h). */
+bool limit_misses_all_mail(const struct conf *conf, const struct conf_limit *limit,
+                           const json_t *survey);
 
 /** Name the settings of the mail servers by which held mail delays other mail. */
 void warn_of_delaying_settings(void);

@@ -19,7 +19,7 @@ bool routes_hide_domains(const char *server) {
     return routes_can_be_asked(server) && !field_is_true(adapter_named(server), "passes_domain");
 }
 
-static void normalize_hops(json_t *hops) {
+void routes_normalize_hops(json_t *hops) {
     char name[SLOTSHARE_DOMAIN_MAX + 1];
 
     for (size_t i = json_array_size(hops); i > 0; i--) {
@@ -54,7 +54,7 @@ static json_t *ask(const char *server, json_t *domains, const char *sender, bool
 static json_t *take_route(const json_t *answer, size_t index) {
     json_t *route = json_array_get(json_object_get(answer, "routes"), index);
 
-    normalize_hops(json_object_get(route, "relays"));
+    routes_normalize_hops(json_object_get(route, "relays"));
     return route != NULL ? json_incref(route) : json_pack("{s:s}", "doubt", "it has not answered");
 }
 
@@ -88,6 +88,11 @@ void routes_find(const char *server, json_t *domains) {
 }
 
 struct relay routes_find_one(const char *server, const char *domain, const char *sender) {
+    char name[SLOTSHARE_DOMAIN_MAX + 1];
+    if (name_normalize_domain(domain, name, SLOTSHARE_DOMAIN_MAX) > 0) {
+        domain = name;
+    }
+
     json_t *answer = ask(server, json_pack("[o]", text_to_json_string(domain)), sender,
                          /* wants_survey = */ false);
     json_t *route = take_route(answer, 0);
@@ -107,7 +112,7 @@ const json_t *routes_survey(const char *server) {
     if (json_object_get(surveys, server) == NULL) {
         json_t *answer = ask(server, json_pack("[s]", UNLISTED_DOMAIN), /* sender = */ "",
                              /* wants_survey = */ true);
-        normalize_hops(json_object_get(answer, "next_hops"));
+        routes_normalize_hops(json_object_get(answer, "next_hops"));
         (void)json_object_set_new(answer, "usual", take_route(answer, 0));
         (void)json_object_set_new(surveys, server, answer != NULL ? answer : json_null());
     }

@@ -43,5 +43,8 @@ struct relay routes_find_one(const char *server, const char *domain, const char 
  * "usual" of UNLISTED_DOMAIN. Only the first call asks, and its answer lasts. */
 const json_t *routes_survey(const char *server);
 
+/** Normalize the names of an array of hops, and remove those that have none. */
+void routes_normalize_hops(json_t *hops);
+
 /** Return the first relay of that usual route. */
 struct relay routes_usual_relay(const char *server);

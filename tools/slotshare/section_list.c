@@ -8,6 +8,9 @@
  * "first" has the names that have priority by [defaults], "source_names" has the names that
  * source_address assigns to addresses, "is_cluster" says whether the file has a [cluster], and
  * "drain_s" is that cluster's timer in force.
+ *
+ * With a further operand "-", the standard input is a survey of the mail server's next hops
+ * (routes.h), and "misses_all_mail" says of each limit whether it certainly applies to none.
  */
 #include <sysexits.h>
 
@@ -16,6 +19,7 @@
 #include "conf/base/parser.h"
 #include "tools/slotshare/commands.h"
 #include "tools/slotshare/config_file.h"
+#include "tools/slotshare/ineffective.h"
 
 /* Return the names and patterns that a limit has for one part, such as PART_DOMAIN, without its
  * exceptions. */
@@ -71,7 +75,8 @@ static json_t *list_source_names(const struct conf *conf) {
     return names;
 }
 
-static json_t *describe_limit(const struct conf *conf, const struct conf_limit *limit) {
+static json_t *describe_limit(const struct conf *conf, const struct conf_limit *limit,
+                              const json_t *survey) {
     char header[CONF_SECTION_TEXT];
     const unsigned count_per = limit->parts & ~section_default_count_per(limit->scope);
     const struct {
@@ -86,6 +91,8 @@ static json_t *describe_limit(const struct conf *conf, const struct conf_limit *
         {"first", list_priority_names(conf, limit->first)},
         {"is_provider", json_boolean(conf_line_is_in_provider_list(conf, limit->line))},
         {"is_unlimited", json_boolean(limit->limit < 0 && limit->hours == 0)},
+        {"misses_all_mail",
+         json_boolean(limit->limit >= 0 && limit_misses_all_mail(conf, limit, survey))},
         {"per_binding", json_boolean((count_per & CONF_PART_BINDING) != 0)},
         {"per_sender", json_boolean(conf_counts_per_sender(limit))},
         {"per_address", json_boolean(conf_counts_per_address(limit))},
@@ -113,16 +120,19 @@ static uint32_t drain_in_force_ms(const struct conf *file) {
     return drain_ms != 0 ? drain_ms : file->drain_ms;
 }
 
-int list_sections(const char *path) {
+int list_sections(const char *path, bool reads_hops) {
     struct conf *conf = load_file(path);
     if (conf == NULL) {
         return EX_CONFIG;
     }
 
+    json_t *survey = reads_hops ? json_loadf(stdin, 0, NULL) : NULL;
+    routes_normalize_hops(json_object_get(survey, "next_hops"));
+
     json_t *sections = json_array();
     json_t *per_sender = json_array(); /* Upgrade from 0.11.0: its script fails without this. */
     for (size_t i = 0; i < conf->limits; i++) {
-        (void)json_array_append_new(sections, describe_limit(conf, &conf->limit[i]));
+        (void)json_array_append_new(sections, describe_limit(conf, &conf->limit[i], survey));
         (void)json_array_append_new(per_sender,
                                     json_boolean(conf_counts_per_sender(&conf->limit[i])));
     }
@@ -138,6 +148,7 @@ int list_sections(const char *path) {
 
     const int status = json_dumpf(all, stdout, JSON_COMPACT) == 0 ? EX_OK : EX_OSERR;
     json_decref(all);
+    json_decref(survey);
     conf_free(conf);
     return command_flush_stdout("slotshare", status);
 }

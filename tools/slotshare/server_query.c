@@ -6,7 +6,6 @@
 #include <poll.h>
 #include <signal.h>
 #include <stdlib.h>
-#include <sys/mman.h>
 #include <unistd.h>
 
 #include "base/macros.h"
@@ -20,10 +19,6 @@ enum {
 };
 
 static int64_t patience_left_ms = (int64_t)SERVER_QUERY_PATIENCE_S * MS_PER_S - ENDING_MS;
-
-void server_query_give_up(void) {
-    patience_left_ms = 0;
-}
 
 bool server_query_has_given_up(void) {
     return patience_left_ms <= 0;
@@ -88,7 +83,7 @@ json_t *server_query(const char *who, int (*run)(const void *data), const void *
     /* Do not wait for its end, because a program that hangs in the kernel outlives the signal. */
     (void)kill(-child, SIGKILL);
     (void)fclose(output);
-    server_query_give_up();
+    patience_left_ms = 0;
     fprintf(stderr,
             "warning: %s has not answered within %d s, so this answer lacks the mail server's "
             "routes. Test its tables and the DNS.\n",
@@ -96,24 +91,7 @@ json_t *server_query(const char *who, int (*run)(const void *data), const void *
     return answer;
 }
 
-struct program {
-    const char *const *arguments;
-    const json_t *question;
-};
-
-/* The input is a file in memory, because a pipe could fill while nobody reads the output. */
-static int exec_with_question(const void *data) {
-    const struct program *program = data;
-
-    const int input = memfd_create("query", MFD_CLOEXEC);
-    if (input < 0 || (program->question != NULL && json_dumpfd(program->question, input, 0) != 0)) {
-        return EXIT_FAILURE;
-    }
-    (void)lseek(input, 0, SEEK_SET);
-    return subprocess_exec(program->arguments, input);
-}
-
 json_t *server_query_program(const char *who, const char *const *arguments,
                              const json_t *question) {
-    return server_query(who, exec_with_question, &(struct program){arguments, question});
+    return server_query(who, subprocess_exec, &(struct subprocess_program){arguments, question});
 }

@@ -22,7 +22,4 @@ json_t *server_query(const char *who, int (*run)(const void *data), const void *
 /** The same with a program. @param question  its standard input; can be NULL */
 json_t *server_query_program(const char *who, const char *const *arguments, const json_t *question);
 
-/** Make no more queries, because another process has already waited for the server in vain. */
-void server_query_give_up(void);
-
 bool server_query_has_given_up(void);

@@ -4,20 +4,24 @@
 
 #include <fcntl.h>
 #include <stdlib.h>
+#include <sys/mman.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
-int subprocess_exec(const char *const *arguments, int input) {
-    const int dev_null = open("/dev/null", O_RDWR | O_CLOEXEC);
-    (void)dup2(input >= 0 ? input : dev_null, STDIN_FILENO);
-    (void)dup2(dev_null, STDERR_FILENO);
+/* The input is a file in memory, because a pipe could fill while nobody reads the output. */
+int subprocess_exec(const void *data) {
+    const struct subprocess_program *program = data;
 
-    (void)execv(arguments[0], (char *const *)arguments);
+    const int input = memfd_create("question", MFD_CLOEXEC);
+    if (input < 0 || (program->question != NULL && json_dumpfd(program->question, input, 0) != 0)) {
+        return EXIT_FAILURE;
+    }
+    (void)lseek(input, 0, SEEK_SET);
+    (void)dup2(input, STDIN_FILENO);
+    (void)dup2(open("/dev/null", O_WRONLY | O_CLOEXEC), STDERR_FILENO);
+
+    (void)execv(program->arguments[0], (char *const *)program->arguments);
     return EXIT_FAILURE;
-}
-
-static int exec_without_input(const void *arguments) {
-    return subprocess_exec(arguments, /* input = */ -1);
 }
 
 FILE *subprocess_fork(int (*run)(const void *data), const void *data, pid_t *child) {
@@ -54,13 +58,10 @@ void subprocess_find_own_program(char path[PATH_MAX]) {
     path[length > 0 ? length : 0] = '\0';
 }
 
-json_t *subprocess_ask_own_command(const char *script, const char *command) {
-    char own_path[PATH_MAX];
+json_t *subprocess_ask(const struct subprocess_program *program) {
     pid_t child;
 
-    subprocess_find_own_program(own_path);
-    FILE *output = subprocess_fork(exec_without_input,
-                                   (const char *const[]){own_path, script, command, NULL}, &child);
+    FILE *output = subprocess_fork(subprocess_exec, program, &child);
     if (output == NULL) {
         return NULL;
     }

@@ -13,10 +13,14 @@
  * @return its output; NULL: no process was started, or there is no memory to read from it */
 FILE *subprocess_fork(int (*run)(const void *data), const void *data, pid_t *child);
 
-/** In such a child: execute the program whose path is the first argument, and discard its errors.
- * @param input  a descriptor for its standard input; -1: none
+struct subprocess_program {
+    const char *const *arguments; /**< the first is its path */
+    const json_t *question;       /**< its standard input; can be NULL */
+};
+
+/** In such a child: execute a struct subprocess_program, and discard its errors.
  * @return an exit status, only if that fails */
-int subprocess_exec(const char *const *arguments, int input);
+int subprocess_exec(const void *data);
 
 /** Close its output, and wait for its end. @return false: it has failed */
 bool subprocess_close(FILE *output, pid_t child);
@@ -24,6 +28,5 @@ bool subprocess_close(FILE *output, pid_t child);
 /** Write the path of this program; "": unknown. */
 void subprocess_find_own_program(char path[PATH_MAX]);
 
-/** Run a private command of a script, such as `slotshare postfix __senders`.
- * @return the JSON that it has printed; NULL: it has failed */
-json_t *subprocess_ask_own_command(const char *script, const char *command);
+/** Run a program without a time limit. @return the JSON that it has printed; NULL: it has failed */
+json_t *subprocess_ask(const struct subprocess_program *program);

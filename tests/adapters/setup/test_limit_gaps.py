@@ -323,8 +323,9 @@ class MailboxDomains(GapCase):
         self.enterContext(unittest.mock.patch.multiple(command, **{name: unittest.mock.Mock(return_value=value)
                                                                    for name, value in healthy.items()}))
         self.enterContext(unittest.mock.patch.multiple(mailserver, has_systemd=lambda: True, start_bridge=lambda _: None,
-                                                       limits_behind_relay=lambda _: ["a relay defeats a limit"],
                                                        CONFIGS=[self.config(limit("count_per = sender"))]))
+        self.enterContext(unittest.mock.patch("postfix_senders.Setup"))
+        self.enterContext(unittest.mock.patch("postfix_gaps.limits_behind_relay", return_value=["a relay defeats a limit"]))
         with contextlib.redirect_stdout(io.StringIO()) as output, contextlib.redirect_stderr(io.StringIO()) as errors:
             self.assertEqual(command.turn_on(""), 0)
         self.assertEqual(output.getvalue(), "")

@@ -4,13 +4,14 @@
 import json
 import os
 import shutil
+import subprocess
 import unittest
 from pathlib import Path
 
 from kit import route_programs
 from kit.holder_report import reporting
-from kit.paths import BUILD
-from kit.support import FULL, SLOTSHARE, serve_dns
+from kit.paths import BUILD, COMMAND_MODULES
+from kit.support import FULL, SLOTSHARE, eventually, serve_dns
 from test_pause import PauseCase
 
 RELAY = "smtp.relay.example"
@@ -155,7 +156,18 @@ class Postfix(RoutesCase):
         self.assertEqual(self.causes(), ["no-answer"])
 
     def defeated(self, limits):
-        return self.type(f"__behind_relay {self.config(limits)}")
+        """Return the problems of `slotshare postfix check`."""
+        script = ("import sys, postfix_gaps, postfix_senders, mailserver\n"
+                  "setup = postfix_senders.Setup(lambda *words: mailserver.must('postconf', *words) if words[1:] else '', '')\n"
+                  "print(*postfix_gaps.limits_behind_relay(sys.argv[1], setup), sep='\\n', end='')")
+        status, text, errors = self.call("env", f"PYTHONPATH={COMMAND_MODULES}", "python3", "-Bc", script, self.config(limits))
+        self.assertEqual(status, 0, errors)
+        return text
+
+    def test_a_domain_has_its_route_in_any_spelling(self):
+        self.table({"far.example": "smtp:[own.example]"})
+        for name in "far.example.", "FAR.example", "@far.example":
+            self.assertIn("through own.example", self.type(f"explain --server {self.dns} {name}"))
 
     def test_only_a_limit_that_certainly_misses_all_mail_fails_the_check(self):
         self.assertEqual(self.defeated(PARTNER + "message_rate = 3/h\n").count('does not obey [limit "partner"]'), 1)
@@ -187,19 +199,71 @@ class Exim(RoutesCase):
         self.all_say(True, "google", "gmail.com")
 
 
+class Haraka(RoutesCase):
+    def setUp(self):
+        super().setUp()
+        self.begin_with("Haraka")
+        self.program("haraka", "read line")
+        for name in "config", "plugins":
+            os.mkdir(self.path(name))
+        self.write("config/plugins", "site\nqueue/smtp_forward\n")
+        self.start(self.path("haraka"), "-c", self.folder, stdin=subprocess.PIPE)
+        eventually("it runs", lambda: os.path.exists(self.path("runs")))
+
+    def test_a_plugin_can_hide_an_mx_host(self):
+        self.type("pause --to *.far.example")
+        self.write("plugins/site.js", "exports.hook_get_mx = next => next(OK, 'smtp.relay.example');")
+        self.assertIn("its plugin site has the hook get_mx", self.type("pause --to *.far.example", FULL))
+
+    def test_a_forwarder_hides_an_mx_host_but_not_itself(self):
+        self.write("config/smtp_forward.ini", f"host={RELAY}\nenable_outbound=true\n")
+        self.assertIn(f"it forwards mail to {RELAY}", self.type("pause --to *.far.example", FULL))
+        self.type(f"pause --to {RELAY}")
+
+
 class NewAdapter(RoutesCase):
-    def test_its_description_is_enough(self):
-        """A copy of the command has no other adapter."""
+    """A copy of the command has no other adapter."""
+
+    def setUp(self):
+        super().setUp()
         self.begin_with("Pigeon")
         os.makedirs(self.path("share/slotshare/adapters"))
         os.mkdir(self.path("bin"))
-        command = shutil.copy(SLOTSHARE, self.path("bin"))
+        self.command = shutil.copy(SLOTSHARE, self.path("bin"))
         self.environment["LD_LIBRARY_PATH"] = f"{BUILD}/lib"
-        self.write("share/slotshare/adapters/pigeon.json", '{"name": "Pigeon", "programs": ["sh"], "routes": "loft"}')
+        self.write("share/slotshare/adapters/pigeon.json", '{"name": "Pigeon", "command": "pigeon", "programs": ["sh"], "routes": "loft"}')
         self.program("share/slotshare/loft",
                      """echo '{"routes": [{"relays": [{"name": "Loft.example", "is_host": true}], "is_certain": true}]}'""")
-        self.assertIn("Pigeon sends it through loft.example", self.call(command, "explain", "far.example")[1])
-        self.assertIn("NOT paused: Pigeon sends this mail through loft.example", self.call(command, "pause", "--to", "far.example")[1])
+
+    def in_usual_place(self, *words):
+        """Only the segments there are those of the mail servers."""
+        prefix = ("unshare", "--map-current-user", "--keep-caps", "--mount", "sh", "-c",
+                  'mount -t tmpfs run /run && mkdir /run/slotshare && mount --bind "$SLOTSHARE_DIR" /run/slotshare && '
+                  'unset SLOTSHARE_DIR && exec "$@"', "sh")
+        if self.call(*prefix, "true")[0] != 0:
+            self.skipTest("no user namespaces")
+        return self.call(*prefix, self.command, *words)
+
+    def test_its_description_is_enough(self):
+        self.assertIn("Pigeon sends it through loft.example", self.call(self.command, "explain", "far.example")[1])
+        self.assertIn("NOT paused: Pigeon sends this mail through loft.example", self.call(self.command, "pause", "--to", "far.example")[1])
+        self.program("bin/slotshare-pigeon", 'echo "coo $1"')
+        self.assertEqual(self.call(self.command, "pigeon", "on")[:2], (0, "coo on\n"))
+
+    def test_its_problems_and_its_routes_share_one_time_limit(self):
+        self.call(self.command, "pause", "--to", "far.example")
+        self.program("bin/slotshare-pigeon", f"echo; {HANGS}")
+        self.write("runs", "")
+        status, text, _ = self.in_usual_place("status", "--check", "--json")
+        self.assertNotEqual(status, 0)
+        self.assertIn("slotshare pigeon check", [entry["command"] for entry in json.loads(text)["trouble"]])
+        self.assertEqual(Path(self.path("runs")).read_text(), "bin/slotshare-pigeon\n")
+
+    def test_reload_tells_it_the_limits(self):
+        self.program("bin/slotshare-pigeon", f'cat >"{self.path("question")}"')
+        self.in_usual_place("reload", "--config", self.config(PARTNER + "recipient_rate = 7/min\n"))
+        limits = json.loads(Path(self.path("question")).read_text())["limits"]
+        self.assertEqual([limit["limit"] for limit in limits if limit["recipients"]], [7])
 
 
 if __name__ == "__main__":

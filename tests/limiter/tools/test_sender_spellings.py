@@ -6,6 +6,8 @@ import json
 import subprocess
 import unittest
 
+from kit.paths import SELECT
+from kit.route_programs import needs_adapters
 from kit.support import BAD_CONFIG, SLOTSHARE, eventually
 from test_pause import EACH, PauseCase
 
@@ -37,9 +39,10 @@ class Spellings(PauseCase):
                     self.assertTrue(self.leaves(user + other) and self.leaves(f"from:{user}{other}"))
                     self.type(f"resume --from {prefix}{paused}")
 
+    @needs_adapters
     def test_delete_spares_that_bystander(self):
         queue = f"bob@{UNICODE}\0bob@bächer.example\0"
-        out = subprocess.check_output([SLOTSHARE, "__select", f"*@{UNICODE}"], input=queue, encoding="utf-8")
+        out = subprocess.check_output([SELECT, f"*@{UNICODE}"], input=queue, encoding="utf-8")
         self.assertRegex(out, f"^0\t.*\t[*]@{UNICODE}\n$")
 
     def test_an_override_takes_all(self):
@@ -80,16 +83,18 @@ class Spellings(PauseCase):
             self.assertFalse(self.leaves(f"bob@{UNICODE}") or self.leaves(f"bob@{ASCII}"))
             self.type(f"override clear --sender {typed}")
 
+    @needs_adapters
     def test_queued_mail_is_selected_by_any(self):
         queue = [f"from:bob@{UNICODE}\nbob@{UNICODE}", f"from:bob@{ASCII}\nbob@{ASCII}", f"bob@{IN_EXIM}\neve@shop.example"]
         for typed, selected in ((f"from:bob@{UNICODE}", "01"), (f"bob@{ASCII}", "012"), (f"login:bob@{ASCII}", "2"), (f"@{UNICODE}", "012"),
                                 (f"<bob@{UNICODE}>", "012"), (f"address:bob@{UNICODE}", "01"), (f"address:*@{UNICODE}.", "01")):
-            out = subprocess.check_output([SLOTSHARE, "__select", typed], input="\0".join(queue) + "\0", encoding="utf-8")
+            out = subprocess.check_output([SELECT, typed], input="\0".join(queue) + "\0", encoding="utf-8")
             self.assertEqual("".join(line[0] for line in out.splitlines()), selected, typed)
             self.assertLessEqual(len({line.split("\t")[-1] for line in out.splitlines()}), 2, "a login and an address")
 
+    @needs_adapters
     def test_a_login_of_exim_counts_with_its_escapes(self):
-        out = subprocess.check_output([SLOTSHARE, "__select", "jürgen"], input="j\\303\\274rgen\0", encoding="utf-8")
+        out = subprocess.check_output([SELECT, "jürgen"], input="j\\303\\274rgen\0", encoding="utf-8")
         self.assertEqual(out.split("\t")[3], "j_303_274rgen~22f05488")  # as in 0.10.0
 
     def test_a_pause_that_is_named_in_another_spelling(self):

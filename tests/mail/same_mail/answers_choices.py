@@ -41,8 +41,8 @@ class Setup(collections.namedtuple("Setup", CHOICES)):
     def is_possible(self):
         if self.route == "relay_transport" and (self.server != "postfix" or self.kind == "MX host"):
             return False  # the MX host of a domain in relay_domains is this host
-        if (self.server, self.route) == ("haraka", "relay"):
-            return False  # its plugins for a relay pass mail on without a queue
+        if self.server == "haraka" and (self.route == "relay" or (self.route != "direct" and self.kind == "MX host")):
+            return False  # its plugins for a relay have no queue, and no command can know which host a plugin's code chooses
         if "connections" not in self.measure:
             return self.state != "full"
         return self.kind != "sender" and (self.measure, self.state) != ("connections", "used up")
@@ -69,11 +69,6 @@ class Setup(collections.namedtuple("Setup", CHOICES)):
     def is_typed(self):
         """Whether a command with the name leads to the state."""
         return self.state in ("paused", "overridden")
-
-    @property
-    def has_readable_route(self):
-        """That of Haraka is a plugin's code."""
-        return self.server != "haraka" or self.route == "direct"
 
     @property
     def faults(self):
@@ -115,7 +110,7 @@ FIRST = [Setup("exim-light", "one", "relay", "private", "receiver", "apart", "ra
          Setup("postfix", "one", "own route to a relay", "private", "sender", "apart", "quota", "paused"),
          Setup("exim-light", "one", "relay", "public", "MX host", "together", "quota", "paused"),
          Setup("postfix", "one", "relay_transport", "public", "receiver", "together", "rate", "paused"),
-         Setup("haraka", "one", "own route to a relay", "public", "MX host", "together", "rate", "paused")]
+         Setup("haraka", "one", "own route to a relay", "public", "receiver", "together", "rate", "paused")]
 
 
 @functools.cache

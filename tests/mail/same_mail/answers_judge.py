@@ -225,7 +225,7 @@ class Judge:
             warnings = "\n".join(reading.warnings(answer.text + answer.errors))
             if self.setup.is_counted and header in warnings:
                 yield f"{header} counts the mail, but `{question}` says: {warnings}"
-            if not self.setup.is_counted and self.setup.has_readable_route and header not in warnings and RELAY not in warnings:
+            if not self.setup.is_counted and header not in warnings and RELAY not in warnings:
                 yield f"{header} counts no mail, but `{question}` does not say so"
 
     # After a fault

@@ -188,7 +188,8 @@ class Scene(Stage):
             option = {"sender": f"--from {SENDER}", "source address": "--all-mail"}.get(self.setup.kind, f"--to {self.name()}")
             return self.change(self.respell(f"slotshare pause {option}"))
         if state == "overridden":
-            rate = self.measure.rate and f" --rate {self.measure.rate}"
+            has_own_rate = self.measure.rate and (self.setup.kind, self.setup.counts) != ("MX host", "apart")  # and not a pattern's
+            rate = f" --rate {self.measure.rate}" * bool(has_own_rate)
             return self.change(self.respell(f"slotshare override set 0 {self.form()[1].format(address=self.address)}{rate} --for 1h"))
         return self.change("slotshare drain") if state == "drained" else None
 
@@ -204,7 +205,7 @@ class Scene(Stage):
     def cause_fault(self):
         self.note(self.twist.fault)
         if self.twist.fault == STOPPED:
-            self.asked.stop()
+            self.each("stop")  # these hosts see each other's processes
         elif self.twist.fault == BRIDGE_DOWN:
             self.asked.bridge.kill()
         else:

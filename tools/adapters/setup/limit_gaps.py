@@ -16,6 +16,7 @@ import sys
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 
 import mailserver
+from routes import Survey
 
 SENDER = "sender:"  # before a sender in `first`
 REPEATS_MAX = 3  # sections that add no name to a warning, because the providers' list alone has twenty
@@ -34,6 +35,7 @@ class Section:
     source_names: Sequence[str] = ()  # only of [node]: bindings in source_address
     is_provider: bool = False
     is_unlimited: bool = False
+    misses_all_mail: bool = False  # only with a survey
     per_binding: bool = False
     per_address: bool = False
     per_sender: bool = False
@@ -64,9 +66,9 @@ class Gap:
     other_hosts_may_fill: bool = False
 
 
-def load(config: str) -> Limits | None:
+def load(config: str, survey: Survey | None = None) -> Limits | None:
     """None: there is no file, or it has errors."""
-    status, text = mailserver.call("slotshare", "__sections", config)
+    status, text = mailserver.call("slotshare", "__sections", config, *["-"] * bool(survey), input=json.dumps(survey and survey._asdict()))
     if status != 0:
         return None
 

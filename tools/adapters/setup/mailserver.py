@@ -2,11 +2,11 @@
 """What 'slotshare postfix', 'slotshare exim' and 'slotshare haraka' have in common."""
 from __future__ import annotations
 
+import functools
 import json
 import os
 import pwd
 import re
-import shlex
 import shutil
 import subprocess
 import sys
@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterable
 from typing import Any
 
 import mailbox_domains
+import routes
 from usual_file import CONFIGS
 
 WRONG, USAGE, UNAVAILABLE, FULL, BAD_CONFIG = 1, 64, 69, 75, 78
@@ -25,6 +26,7 @@ QUERY_PATIENCE_S = 4
 
 USER = GROUP = "slotshare"
 STATE = "/var/lib/slotshare"
+USUAL_DIRECTORY, USUAL_SEGMENT = "/run/slotshare", "slotshare"
 SHARE = os.path.dirname(os.path.realpath(__file__))
 BIN = os.path.realpath(os.path.join(SHARE, "../../bin"))
 BRIDGE_UNIT, SOCKET_UNIT = "slotshare-bridge.service", "slotshare-socket.service"
@@ -38,13 +40,10 @@ class Failure(Exception):
 
 def run_main(server: str, main: Callable[[list[str]], int]) -> None:
     os.environ.pop("SLOTSHARE_DIR", None)  # the mail server does not get it, and would use another segment
+    if sys.argv[1:] in (["__problems"], ["__lost_logins"]):
+        routes.begin()
     try:
         sys.exit(main(sys.argv[1:]))
-    except subprocess.TimeoutExpired as error:
-        status, text = UNAVAILABLE, unanswered(error)
-        if is_for_status():
-            print(json.dumps([{"is_unanswered": True, "what": text, "cost": "the mail server's settings and routes are not checked",
-                               "advice": "see what it waits for", "command": shlex.join(error.cmd)}]))
     except Failure as failure:
         status, text = failure.args
     except OSError as error:
@@ -63,19 +62,25 @@ def search_path() -> str:
     return f"{os.environ.get('PATH', '')}:/usr/sbin:/sbin:{BIN}"
 
 
-def is_for_status() -> bool:
-    return sys.argv[1:] == ["__problems"]
+def is_asked() -> bool:
+    return sys.argv[1:] in (["__follow"], ["__senders"], ["__lost_logins"]) and not sys.stdin.isatty()
 
 
-def unanswered(error: subprocess.TimeoutExpired) -> str:
-    return f"'{' '.join(error.cmd[:2])}' has not answered within {error.timeout:.0f} s"
+@functools.cache
+def question() -> dict[str, Any]:
+    """Return what the command that has run a private verb says of slotshare, so that the verb need call none. systemd says nothing."""
+    return json.loads(sys.stdin.buffer.read() or "{}") if is_asked() else {}
+
+
+def is_about(settings: dict[str, str]) -> bool:
+    """Return whether this run concerns a mail server with these settings. A question is about one segment in the usual directory."""
+    segment = os.path.normpath(settings.get("directory", USUAL_DIRECTORY)), settings.get("name", USUAL_SEGMENT)
+    return not question() or segment == (USUAL_DIRECTORY, question()["segment"] or USUAL_SEGMENT)
 
 
 def call(*command: str, **options: Any) -> tuple[int, str]:
     """Return the exit status and what was printed. Of a program that succeeds, leave out the warnings:
     postconf warns each time of any setting that looks wrong."""
-    if is_for_status() and (command[0] == "postconf" or "-bP" in command):
-        options["timeout"] = QUERY_PATIENCE_S
     options |= {} if "input" in options else {"stdin": subprocess.DEVNULL}
     try:
         done = subprocess.run(command, capture_output=True, encoding="utf-8", errors="replace",
@@ -94,14 +99,11 @@ class Tables:
         """Run postmap, as call() does."""
         try:
             return (UNAVAILABLE, "") if cls.have_hung else call("postmap", *arguments, input=keys, timeout=QUERY_PATIENCE_S)
-        except subprocess.TimeoutExpired as error:
-            cls.give_up(f"warning: {unanswered(error)}, so this answer lacks what Postfix's tables say")
+        except subprocess.TimeoutExpired:
+            cls.have_hung = True
+            print(f"warning: 'postmap {arguments[0]}' has not answered within {QUERY_PATIENCE_S} s, so this answer lacks what Postfix's "
+                  "tables say", file=sys.stderr)
             return UNAVAILABLE, ""
-
-    @classmethod
-    def give_up(cls, warning: str) -> None:
-        cls.have_hung = True
-        print(warning, file=sys.stderr)
 
 
 def must(*command: str) -> str:
@@ -246,14 +248,6 @@ def print_warnings(config: str) -> None:
         status, warnings = call("sh", "-c", 'slotshare check "$0" 2>&1 >/dev/null', config)
         if status == 0 and warnings:
             print(warnings, file=sys.stderr)
-
-
-def limits_behind_relay(config: str) -> list[str]:
-    """Return a problem for each limit that Postfix's relay certainly defeats."""
-    status, text = call("slotshare", "__behind_relay", config) if config else (0, "")
-    if status == os.EX_TEMPFAIL:
-        Tables.give_up(text)
-    return text.splitlines() if status == 0 else []
 
 
 def bridge_runs() -> bool:

@@ -191,6 +191,12 @@ static const char *find_open_relay(const struct receiver_pauses *pauses, const j
     return NULL;
 }
 
+/* Return whether a pause holds its mail also behind a relay that is not known. */
+static bool holds_on_any_route(const json_t *way, const struct pause_target *target) {
+    return way_passes_domain(way) && pause_target_has_kind(target, SUBJECT_DOMAIN) &&
+           (pause_names_relay(way, target) || json_is_true(ask_whether_hosts_are_domains(target)));
+}
+
 /* @param routes  from routes_find() */
 static void judge_pause(const struct bridge_client *client, const json_t *way,
                         const struct receiver_pauses *pauses, const struct receiver_pause *pause,
@@ -214,7 +220,8 @@ static void judge_pause(const struct bridge_client *client, const json_t *way,
 
     if (relay != NULL && !pause_names_relay(way, &pause->target)) {
         add_gap_of_relay(client, way, &pause->target, relay, pause->gaps);
-    } else if (*doubt != '\0' && !pauses->holds_all_mail) {
+    } else if (*doubt != '\0' && !pauses->holds_all_mail &&
+               !holds_on_any_route(way, &pause->target)) {
         answer_add_remark(pause->gaps, GAP_NO_ANSWER, /* command = */ NULL,
                           "%s may send this mail through a relay, and then it leaves. That is "
                           "unknown, because %s",

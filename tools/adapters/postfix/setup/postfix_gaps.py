@@ -14,6 +14,7 @@ import postfix_inward
 import postfix_routes
 from limit_gaps import Gap, Limits, Section, lists_binding
 from postfix_senders import Setup
+from routes import UNLISTED
 
 USUAL, RELAY = "smtp", "relay"  # the transports that each master.cf has
 # A table in these parameters can name any transport, also by the action FILTER.
@@ -164,6 +165,19 @@ def rerouted_domains(limits: Limits, setup: Setup) -> Gap:
 
     return Gap("Postfix counts mail under its next hop, so these domains select nothing",
                "Write the next hop into domains", find, other_hosts_may_fill=True)
+
+
+def limits_behind_relay(config: str, setup: Setup) -> list[str]:
+    """Return a problem for each limit that a relay defeats. This fails a check, so it must be certain: another member of a cluster, or
+    the program behind a binding, can have the mail of such a limit."""
+    router = postfix_inward.router_of(setup)
+    relay = router.find([UNLISTED], "")[0].relay if config else ""
+    limits = limit_gaps.load(config, router.survey()) if relay else None
+    if limits is None or limits.is_cluster:
+        return []
+    headers = [section.header for section in limits.sections if section.misses_all_mail and not (section.is_provider or section.bindings)]
+    return [f'Postfix does not obey {header}, because it sends that mail through {relay}. Limit the relay instead, or see "With a relay" '
+            "in docs/mta/postfix.md" for header in dict.fromkeys(headers)]
 
 
 def gaps(limits: Limits, setups: Sequence[Setup]) -> Iterator[Gap]:
