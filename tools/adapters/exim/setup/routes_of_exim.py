@@ -8,7 +8,9 @@
 
 The hosts are relays, unless the router's driver is dnslookup. Limits know the hosts of Debian's router "smarthost" by the names in its
 route_list, and other hosts by the names that Exim prints. That list also stands in if Exim names no router, as when it cannot resolve
-the smarthost. No route is certain, because a router can depend on the sender or the local part."""
+the smarthost. No route is certain, because a router can depend on the sender or the local part.
+
+A process is named after its script, and probe.c takes any whose name begins with "exim" for Exim."""
 from __future__ import annotations
 
 import re
