@@ -105,7 +105,8 @@ class Scene(Stage):
 
     def settings_of_haraka(self):
         relay = "" if self.setup.route == "direct" else f"{RELAY}:25"
-        return {"relay": relay, "can_relay": bool(relay), "code": HOOKS.replace("ASIDE", str(self.counts_by_address()).lower()),
+        return {"relay": relay, "can_relay": bool(relay), "connect_timeout": 3000,  # also that of a slow reply
+                "code": HOOKS.replace("ASIDE", str(self.counts_by_address()).lower()),
                 "files": {"slotshare.ini": "[bindings]\n{net}.7 = {net}.7\n"} if self.counts_by_address() else {}}
 
     def check_of_server(self):
