@@ -16,7 +16,6 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "base/macros.h"
 #include "conf/base/array.h"
 #include "conf/base/local_user.h"
 #include "conf/base/name.h"
@@ -153,30 +152,25 @@ uint32_t section_sort_unique_selectors(struct conf_selector *list, uint32_t coun
     return kept;
 }
 
-/* Return whether a selector matches a sender only as a look-alike (spelling.h). */
-static bool matches_look_alike(const struct conf *conf, const struct conf_limit *limit,
-                               const struct conf_selector *found, const char *sender) {
-    enum domain_fit best = DOMAIN_UNRELATED;
-    if (!spelling_has_look_alikes(found->name)) {
-        return false;
-    }
+static bool read_listed_name(const struct listed_names *names, uint32_t index,
+                             char out[SLOTSHARE_SENDER_MAX + 1]) {
+    const struct conf *conf = names->owner;
 
-    for (uint32_t i = limit->selector; i < limit->selector + limit->selectors; i++) {
-        if (conf->selector[i].part == found->part) {
-            const enum domain_fit fit = spelling_compare_domain(sender, conf->selector[i].name);
-            best = MAX(best, fit);
-        }
-    }
-    return best == DOMAIN_LOOK_ALIKE;
+    (void)snprintf(out, SLOTSHARE_SENDER_MAX + 1, "%.*s", SLOTSHARE_SENDER_MAX,
+                   conf->selector[index].name);
+    return conf->selector[index].part == names->part;
 }
 
 bool section_lists_name(const struct conf *conf, const struct conf_limit *limit, uint8_t part,
                         const char *name) {
     const struct conf_selector *selector = &conf->selector[limit->selector];
+    const struct listed_names listed = {conf, limit->selector, limit->selectors, part,
+                                        read_listed_name};
+    const bool is_sender = part == CONF_PART_SENDER || part == CONF_PART_NOT_SENDER;
     struct conf_selector key = {.part = part};
 
     (void)snprintf(key.name, sizeof key.name, "%s", name);
-    if (part == CONF_PART_SENDER || part == CONF_PART_NOT_SENDER) {
+    if (is_sender) {
         const struct sender_forms forms = sender_forms(name);
         memcpy(key.name, forms.also, sizeof forms.also);
         if (bsearch(&key, selector, limit->selectors, sizeof key, section_compare_selectors) !=
@@ -190,7 +184,7 @@ bool section_lists_name(const struct conf *conf, const struct conf_limit *limit,
     do {
         const struct conf_selector *found =
             bsearch(&key, selector, limit->selectors, sizeof key, section_compare_selectors);
-        if (found != NULL && !matches_look_alike(conf, limit, found, name)) {
+        if (found != NULL && !(is_sender && spelling_is_look_alike(name, found->name, &listed))) {
             return true;
         }
     } while (part != CONF_PART_BINDING && name_widen_to_parent_wildcard(key.name));

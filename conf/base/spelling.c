@@ -5,6 +5,7 @@
 #include <idn2.h>
 #include <string.h>
 
+#include "base/macros.h"
 #include "conf/base/local_user.h"
 #include "conf/base/name.h"
 #include "conf/base/sender.h"
@@ -111,10 +112,6 @@ bool spelling_is_international(const char *sender) {
     return !is_ascii(find_domain(respell_domain(sender, SPELLING_UNICODE, buffer)));
 }
 
-bool spelling_has_look_alikes(const char *listed) {
-    return name_is_sender_pattern(listed) && strchr(listed, '_') != NULL;
-}
-
 /* Guess what the sender was: remove the hash, and put the pattern's bytes back. Return whether the
  * hash proves that wrong. */
 static bool hash_is_of_other_domain(const char *sender, const char *unicode, const char *listed) {
@@ -155,4 +152,21 @@ enum domain_fit spelling_compare_domain(const char *sender, const char *pattern)
         return DOMAIN_UNRELATED;
     }
     return hash_is_of_other_domain(sender, unicode, listed) ? DOMAIN_LOOK_ALIKE : DOMAIN_MEANT;
+}
+
+bool spelling_is_look_alike(const char *sender, const char *listed,
+                            const struct listed_names *names) {
+    enum domain_fit best = DOMAIN_UNRELATED;
+    if (!name_is_sender_pattern(listed) || strchr(listed, '_') == NULL) {
+        return false;
+    }
+
+    for (uint32_t i = 0; i < names->count; i++) {
+        char pattern[SLOTSHARE_SENDER_MAX + 1];
+        if (names->read(names, names->first + i, pattern)) {
+            const enum domain_fit fit = spelling_compare_domain(sender, pattern);
+            best = MAX(best, fit);
+        }
+    }
+    return best == DOMAIN_LOOK_ALIKE;
 }

@@ -9,6 +9,9 @@
  * pattern as its *look-alike* *@bächer.example. Only the hash in a sender's name tells them apart.
  */
 #include <stdbool.h>
+#include <stdint.h>
+
+#include <slotshare/slotshare.h>
 
 enum spelling {
     SPELLING_AS_GIVEN,
@@ -34,9 +37,6 @@ const char *spelling_of_sender(const char *sender, enum spelling spelling,
 /** Return whether a sender or a pattern, in any spelling, has an international domain. */
 bool spelling_is_international(const char *sender);
 
-/** Return whether a listed name is a pattern that can also match look-alikes. This is cheap. */
-bool spelling_has_look_alikes(const char *listed);
-
 /** Of several patterns, the highest result counts. */
 enum domain_fit {
     DOMAIN_UNRELATED,  /**< the pattern is not international, or does not match as it is listed */
@@ -47,3 +47,19 @@ enum domain_fit {
 /** @param sender   normalized
  * @param pattern  in any spelling; of those that are listed, only SPELLING_ASCII has the letters */
 enum domain_fit spelling_compare_domain(const char *sender, const char *pattern);
+
+/** The names that one [limit] lists, in a configuration or in a rule set. */
+struct listed_names {
+    const void *owner;
+    uint32_t first, count;
+    uint32_t part; /**< the list that is meant: the senders, or their exceptions */
+    /** Copy a name. @return false: it is in another list */
+    bool (*read)(const struct listed_names *names, uint32_t index,
+                 char out[SLOTSHARE_SENDER_MAX + 1]);
+};
+
+/** Return whether a sender is only a look-alike of the domains in a list. This is cheap unless the
+ * listed name has a '_'.
+ * @param listed  the one of `names` that has matched the sender */
+bool spelling_is_look_alike(const char *sender, const char *listed,
+                            const struct listed_names *names);
