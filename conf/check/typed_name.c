@@ -171,6 +171,7 @@ static void read_senders(struct typed_name *out, const char *text) {
     /* A program can pass "Bob <bob@a.example>" as its sender. */
     const bool has_display_name = out->text != text && *text != '<' && *text != '@';
     if (has_display_name && is_login && name_normalize_listed_sender(text, name) > 0) {
+        memcpy(out->displayed, name, sizeof name);
         add_sender(out, name, /* is_unlikely = */ true);
     }
 }
@@ -215,11 +216,41 @@ static void read_section(struct typed_name *out, const char *name) {
     out->limit = find_limit(out->conf, out->section);
 }
 
-static void read_receiver(struct typed_name *out, const char *name) {
-    if (strchr(name, '@') != NULL ||
-        name_normalize_domain(name, out->receiver, SLOTSHARE_DOMAIN_MAX) < 0) {
-        *out->receiver = '\0';
+/* Return whether a text is ":25", or can also be a service, as in ":submission". */
+static bool is_port(const char *text, bool can_be_service) {
+    const char *valid = can_be_service ? "0123456789abcdefghijklmnopqrstuvwxyz-" : "0123456789";
+    return *text == ':' && text[1] != '\0' && text[1 + strspn(text + 1, valid)] == '\0';
+}
+
+const char *typed_name_strip_relay(const char *text, char buffer[SPELLING_BYTES]) {
+    if (text == NULL || strlen(text) >= SPELLING_BYTES) {
+        return text;
     }
+
+    const bool has_brackets = *text == '[';
+    const char *host = has_brackets ? text + 1 : text;
+    const size_t length = strcspn(host, has_brackets ? "]" : ":");
+    if (length == 0 || host[length] == '\0') {
+        return text;
+    }
+
+    const char *port = has_brackets ? host + length + 1 : host + length;
+    const bool has_dot = strcspn(host, ".:") < length; /* or it is an IPv6 address */
+    if ((*port != '\0' && !is_port(port, has_brackets)) || (!has_brackets && !has_dot)) {
+        return text;
+    }
+    (void)stpcpy(mempcpy(buffer, host, length), has_dot ? "" : ".");
+    return buffer;
+}
+
+bool typed_name_read_receiver(const char *text, char out[SLOTSHARE_DOMAIN_MAX + 1]) {
+    char buffer[SPELLING_BYTES];
+
+    if (strchr(text, '@') != NULL || name_normalize_domain(typed_name_strip_relay(text, buffer),
+                                                           out, SLOTSHARE_DOMAIN_MAX) < 0) {
+        *out = '\0';
+    }
+    return *out != '\0';
 }
 
 /* Read each part of out->counter as if it were typed alone. */
@@ -234,10 +265,7 @@ static void read_parts_of_counter(struct typed_name *out) {
         out->counter.limit = out->section;
     }
 
-    if (*receiver != NULL) {
-        read_receiver(out, *receiver);
-    }
-    if (*out->receiver != '\0') {
+    if (*receiver != NULL && typed_name_read_receiver(*receiver, out->receiver)) {
         *receiver = out->receiver;
     }
 }
@@ -275,7 +303,11 @@ void typed_name_read(const char *text, const struct conf *conf, const struct con
     }
 
     read_section(out, text);
-    read_receiver(out, *text == '@' ? text + 1 : text);
+    if (typed_name_read_receiver(*text == '@' ? text + 1 : text, out->receiver) &&
+        *out->section == '\0') {
+        out->whole = typed_name_strip_relay(text, out->relay);
+        out->is_host = *text == '[' && out->whole != text;
+    }
     out->provider = find_limit(providers, out->receiver);
 }
 

@@ -2,9 +2,12 @@
 /* Collect the entries of each pause into one element of a list, and word it: see pauses.h. */
 #include "shm/monitor/pauses.h"
 
+#include <inttypes.h>
 #include <time.h>
 
 #include "base/time_units.h"
+#include "conf/base/hash.h"
+#include "conf/check/typed_name.h"
 #include "include/private/pauses.h"
 #include "shm/monitor/suggested_command.h"
 #include "shm/util/json_fields.h"
@@ -54,20 +57,34 @@ json_t *pauses_read(slotshare *handle) {
     return pauses;
 }
 
+struct pause_name pause_name_make(enum pause_kind kind, const char *value) {
+    enum { KEPT = PAUSE_VALUE_MAX - (sizeof "~01234567" - 1) };
+    struct pause_name name = {.kind = kind};
+
+    if (strlen(value) <= PAUSE_VALUE_MAX) {
+        memcpy(name.value, value, strlen(value) + 1);
+    } else {
+        (void)snprintf(name.value, sizeof name.value, "%.*s~%08" PRIx32, KEPT, value,
+                       (uint32_t)hash_name(value, strlen(value)));
+    }
+    return name;
+}
+
 bool pause_covers_counter(const struct pause_name *pause, const char *counter) {
-    static const char prefix[] = "limit:";
     const struct pause_name of_counter = pause_name_of_counter(counter);
+    char receiver[SLOTSHARE_DOMAIN_MAX + 1];
+    struct name_parts parts;
 
     if (pause->kind == PAUSE_ALL || pause_names_equal(pause, &of_counter)) {
         return true;
     }
-    if (pause->kind != PAUSE_TO || strncmp(counter, prefix, strlen(prefix)) != 0) {
+    if (!name_split_counter(counter, &parts) || parts.limit == NULL ||
+        !typed_name_read_receiver(parts.limit, receiver)) {
         return false;
     }
 
-    const char *limit = counter + strlen(prefix);
-    const size_t length = strcspn(limit, ",");
-    return length == strlen(pause->value) && strncasecmp(limit, pause->value, length) == 0;
+    const struct pause_name of_limit = pause_name_make(PAUSE_TO, receiver);
+    return pause_names_equal(pause, &of_limit);
 }
 
 bool pauses_have_room(const json_t *pauses, const struct pause_name *name) {

@@ -19,6 +19,11 @@ json_t *pauses_read(slotshare *handle);
 /** Return the element of this pause; NULL: there is none. The array need not be trusted. */
 const json_t *pauses_find(const json_t *pauses, const struct pause_name *name);
 
+/** Name a pause. A value that is too long ends in its hash. The result is short enough to stay as
+ * it is, so `resume` accepts both.
+ * @param value  a sender or a receiver, as typed_name.h has read it */
+struct pause_name pause_name_make(enum pause_kind kind, const char *value);
+
 /** Return whether a pause holds all mail of a counter or row. That of a whole [limit] has its name.
  */
 bool pause_covers_counter(const struct pause_name *pause, const char *counter);

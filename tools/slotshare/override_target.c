@@ -218,7 +218,8 @@ int override_find_section(const struct bridge_client *client, const struct name_
     *out = (struct conf_limit){.scope = SLOTSHARE_SCOPE_DOMAIN};
     memcpy(out->name, typed.receiver, sizeof out->name);
 
-    const bool is_receiver = strchr(name, '.') != NULL && *typed.receiver != '\0';
+    const bool is_receiver =
+        (typed.is_host || strchr(name, '.') != NULL) && *typed.receiver != '\0';
     add_sections_of_name(&typed, &found);
     if (found.count == 0 && strchr(name, '@') != NULL) {
         refuse_address(client, name);
@@ -227,7 +228,9 @@ int override_find_section(const struct bridge_client *client, const struct name_
     }
 
     bool has_mx_records = false;
-    if (found.count == 0 && is_receiver) {
+    if (found.count == 0 && typed.is_host) {
+        add_sections_matching_receiver(conf, out->name, out->name, query->option, &found);
+    } else if (found.count == 0 && is_receiver) {
         has_mx_records =
             add_sections_of_best_mx_hosts(client->program, conf, out->name, query, &found);
     } else if (found.count == 0) {

@@ -38,6 +38,12 @@ class Senders(PauseCase):
         self.type("override clear --sender root")
         self.assertTrue(self.leaves("uid:0"))
 
+    def test_a_display_name_is_no_further_login(self):
+        self.begin()
+        holds = json.loads(self.type(f"pause --json --from 'Bob <{BOB.title()}>'"))["holds"]
+        self.assertEqual(sorted(held["name"] for held in holds), [BOB, f"from:{BOB}"])
+        self.assertFalse(self.leaves(f"Bob <{BOB}>"))  # as a program can pass it
+
     def test_an_ip_address_is_no_sender(self):
         self.begin()
         for address in "192.0.2.7", "[192.0.2.7]", "192.0.2.0/24", "2001:db8::7":
@@ -59,6 +65,34 @@ class Receivers(PauseCase):
         for address in "192.0.2.7", "192.0.2.8", "2001:db8::8":
             self.type(f"pause --to {address}")
             self.assertFalse(self.leaves(host=address))
+
+    def test_a_relay_as_postfix_writes_it(self):
+        self.begin("".join(f'[host "{host}"]\nconnections = 5\n' for host in ("relay.test", "relay", "2001:db8::8")))
+        for typed, host in (("[Relay.test]:25", "relay.test"), ("[relay.test]", "relay.test"), ("[relay.test]:submission", "relay.test"),
+                            ("[relay]:587", "relay"), ("[IPv6:2001:db8::8]:25", "2001:db8::8")):
+            for stop, end in (("pause --to {}", "resume --to {}"), ("override set {} 0 --for 1h", "override clear {}"),
+                              ("override set --host {} 0 --for 1h", "override clear --host {}")):
+                with self.subTest(stop.format(typed)):
+                    self.type(stop.format(typed))
+                    self.assertEqual([self.leaves(host=host), self.leaves()], [False, True])
+                    for question in typed, f"--host {typed}":
+                        self.assertRegex(self.type(f"explain {question}").splitlines()[0], "PAUSED|STOPPED|WAIT")
+                    self.type(end.format(typed))
+                    self.assertTrue(self.leaves(host=host))
+
+        self.type("pause --to relay.test:587")
+        self.assertFalse(self.leaves(domain="relay.test"))
+        for typed in "[relay.test", "[relay.test]:", "[relay.test]25", "[]:25", "uid:33", "relay.test:x":
+            self.type(f"pause --to {typed}", BAD_CONFIG)
+
+    def test_a_pause_of_a_limit_is_known_by_any_name(self):
+        names = "Müller", "a-limit-with-a-name-that-is-too-long-for-that-of-a-pause"
+        self.begin("".join(f'[limit "{name}"]\ndomains = {n}.example\nconnections = 5\n' for n, name in enumerate(names)))
+        for name, other in names, reversed(names):
+            self.type(f"pause --to {name}")
+            self.assertIn(": mail is PAUSED", self.type(f"explain {name}"))
+            self.assertNotIn(": mail is PAUSED", self.type(f"explain {other}"))
+            self.type(f"resume --to {name}")
 
     def test_limits_with_capitals(self):
         self.begin("".join(f'[limit "{name}"]\ndomains = {domain}\nconnections = 5\n' for name, domain in (
