@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: MIT
 /* The table of mail: what waits in the queues of all nodes, and until when. A figure that no node has reported is null. */
 /* global note, make, showSection, table, number, counted, listed, nameOf, counterLink, usage, usageOf, line, sentence,
-   shortened, causeOf, isAboutLimit, hasChart, mailChart, clock */
+   shortened, causeOf, isAboutLimit, hasChart, mailChart, clock, when, duration */
 
 /**
  * @typedef {{name: string, state: string, connections: ?number, connection_limit: ?number, queued: ?number,
@@ -124,7 +124,8 @@ function cellsOf(row, {status, changes: {changes}}) {
 
   return [row.name, [counterLink(row.name), remarks], limits.length > 0 && row.hold?.kind !== "pause" ? limits : "–",
     figure(row.queued, n => number(n) + orMore(mail)), figure(row.sent_per_minute, number),
-    figure(row.deferred_percent, percent), figure(row.rejected_percent, percent), figure(row.oldest_ms, roughly), forecastOf(row, mail)];
+    figure(row.deferred_percent, percent), figure(row.rejected_percent, percent), figure(row.oldest_ms, ms => duration(ms / 1000)),
+    forecastOf(row, mail)];
 }
 
 /**

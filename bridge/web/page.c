@@ -272,21 +272,6 @@ static json_t *stop_json(const json_t *override) {
                      "cost", sentence_end(&cost));
 }
 
-/* A relay can take a receiver's mail past its pause, and the bridge knows no routes. So only mail
- * that is queued under such a pause shows that it works. */
-static bool pause_may_be_bypassed(const struct page *page, const struct pause_name *pause) {
-    size_t i;
-    const json_t *row;
-
-    json_array_foreach(json_object_get(page->snapshot->mail, "limits"), i, row) {
-        const struct pause_name of_row = pause_name_of_counter(field_text(row, "name"));
-        if (pause_names_equal(pause, &of_row) && field_number(row, "queued") > 0) {
-            return false;
-        }
-    }
-    return pause->kind == PAUSE_TO;
-}
-
 /* List the pauses and the overrides of 0 that concern the view. */
 static void add_holds(struct page *page) {
     json_t *overrides = stopping_overrides_json(page->snapshot->handle);
@@ -296,10 +281,11 @@ static void add_holds(struct page *page) {
     json_array_foreach(json_object_get(page->out, "trouble"), i, each) {
         if (field_equals(each, "kind", PROBLEM_PAUSE) && mark_rows_of_hold(page, each)) {
             const struct pause_name name = pause_name_of_counter(field_text(each, "about"));
-            const json_t *pause = pauses_find(page->snapshot->pauses, &name);
+            const int64_t until = field_number(pauses_find(page->snapshot->pauses, &name), "until");
 
-            set(each, "is_endless", json_boolean(!pause_has_end(field_number(pause, "until"))));
-            set(each, "may_be_bypassed", json_boolean(pause_may_be_bypassed(page, &name)));
+            set(each, "latest_end", pause_has_end(until) ? json_null() : json_integer(until));
+            set(each, "may_be_bypassed",
+                json_boolean(pause_may_be_bypassed(&name, page->snapshot->mail)));
             (void)json_array_append(page->holds, each);
         }
     }

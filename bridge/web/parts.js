@@ -97,7 +97,10 @@ const copyable = command => make("span", {},
   make("code", {}, command.split(/( )/).map(word => word === " " ? word : make("span", {}, word))), " ",
   make("button", {type: "button", "data-copy": "", "aria-label": `Copy: ${command}`}, "Copy"));
 
-/* ---- numbers and times ---- */
+/* Offer a command after these words. Its key keeps the focused button from becoming that of another command. */
+const offered = (command, ...words) => make("p", {class: "quiet", "data-key": command}, words, copyable(command));
+
+/* ---- numbers and words ---- */
 
 const number = n => n >= 0 ? n.toLocaleString("en") : "–";
 const counted = (n, word) => `${number(n)} ${word}${n === 1 ? "" : "s"}`;
@@ -106,23 +109,6 @@ const sentence = text => text && text + (/[.!?]$/.test(text) ? "" : ".");
 /* Names keep their case, so this is only for texts that begin with a word. */
 const capital = text => text.replace(/^[a-z](?=[a-z]*([ ,;:]|$))/, letter => letter.toUpperCase());
 const listed = names => new Intl.ListFormat("en").format(names);
-
-function duration(seconds) {
-  const minutes = Math.floor(seconds / 60), hours = Math.floor(minutes / 60);
-  return minutes < 1 ? `${Math.floor(seconds)} s` : hours < 1 ? `${minutes} min`
-    : hours < 48 ? `${hours} h ${minutes % 60} min` : `${Math.floor(hours / 24)} days`;
-}
-
-/* The clock and time zone of the bridge, because its sentences contain times, too. */
-const clock = {now: Date.now() / 1000, offset: 0};
-const DAY = 86400;
-const startOfDay = days => (Math.floor((clock.now + clock.offset) / DAY) + days) * DAY - clock.offset;
-
-function when(at) {
-  const text = new Date((at + clock.offset) * 1000).toJSON() ?? "?";
-  const day = {"-1": "yesterday ", 0: "", 1: "tomorrow "}[Math.floor((at - startOfDay(0)) / DAY)];
-  return (day ?? `${text.slice(0, 10)} `) + text.slice(11, 16);
-}
 
 /* ---- limits ---- */
 
@@ -154,7 +140,7 @@ function counterLink(counter) {
 }
 
 const windowText = seconds => !(seconds > 0) ? ""
-  : {1: " a second", 60: " a minute", 3600: " an hour", 86400: " a day"}[seconds] ?? ` in ${number(seconds)} s`;
+  : {1: " a second", 60: " a minute", 3600: " an hour", 86400: " a day"}[seconds] ?? ` in ${duration(seconds)}`;
 
 const bar = (used, limit) =>
   make("span", {class: "bar", "aria-hidden": true}, make("i", {style: `width: ${Math.min(100, 100 * used / Math.max(limit, 1))}%`}));
@@ -184,7 +170,7 @@ const LEVELS = {critical: "Critical", warning: "Warning", note: "Note"};
 const isAboutLimit = entry => ["mail-waits", "override", "more"].includes(entry.kind);
 
 const adviceOf = ({advice, command}) =>
-  (advice || command) && note(command ? [advice && `${capital(advice)}: `, copyable(command)] : sentence(capital(advice)));
+  command ? offered(command, advice && `${capital(advice)}: `) : advice && note(sentence(capital(advice)));
 
 function tasks(entries) {
   return make("ol", {class: "tasks", role: "list"}, entries.map(entry =>

@@ -40,10 +40,10 @@ function holdersOf(limit, {cluster, segment}) {
 }
 
 function commandsOf({commands: {raise, lower, end}, section, counter}) {
-  const offer = (words, {command, wide}) => note(words, wide && `, for all that ${section} counts`, ": ", copyable(command));
+  const offer = (words, {command, wide}) => offered(command, words, wide && `, for all that ${section} counts`, ": ");
   const isOne = !lower || raise?.command === lower.command;
   return [end && offer("To return to the limit of the file", {command: end}),
-    raise ? offer(isOne ? "To change it" : "To raise it", raise) : note("Only its file can raise it."),
+    raise ? offer(isOne ? "To change it" : "To raise it", raise) : !end && note("Only its file can raise it."),
     !isOne && offer(counter.startsWith("address:") ? "To lower it, for all source addresses together" : "To lower it", lower)];
 }
 
@@ -65,7 +65,7 @@ function limitCards(status) {
     limits.map(limit => limitCard(limit, status)),
     limits.some(limit => limit.commands.raise || limit.commands.lower) &&
       note("Replace NUMBER with the new limit. 0 stops the mail, which stays in the queue."),
-    explain && note(domain ? "For the whole answer: " : "For more about it: ", copyable(explain))];
+    explain && offered(explain, domain ? "For the whole answer: " : "For more about it: ")];
 }
 
 function verdictOf({verdict, domain}, asked) {

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: MIT
 /* Senders, as `slotshare sender` shows them. The bridge has worded all that is said of a limit. */
-/* global make, note, line, table, bar, copyable, addressOf, sentence, capital */
+/* global make, note, line, table, bar, offered, addressOf, sentence, capital */
 
 /**
- * @typedef {{section: string, limit: number, used: number, text: string, notes?: string[], command?: ?string}} SenderLimit
+ * @typedef {{section: string, counter: ?string, limit: number, used: number, text: string, notes?: string[], command?: ?string}} SenderLimit
  * @typedef {{sender: string, title: string, hosts: string[], limits: SenderLimit[], seen?: boolean, remark?: ?string,
- *   pauses?: {pause: string, text: string, command: string}[], queue?: {text: string, warning?: string},
+ *   pauses: {pause: string, text: string, command: string}[], queue?: {text: string, warning?: string},
  *   results?: {text: string}}} Sender
  * @typedef {{senders: Sender[], matches?: Sender[], more?: boolean, gaps?: {text: string}[], error?: string}} Senders
  */
@@ -25,7 +25,9 @@ function gapsOf({error, gaps = []}) {
  */
 function senderTable(senders, hasMore) {
   const used = limit => [line("", limit.text), bar(limit.used, limit.limit)];
-  const cells = ({sender, title, hosts, limits}) => [sender, make("a", {href: addressOf({sender})}, title), limits.map(used), hosts.join(", ")];
+  const cells = ({sender, title, hosts, limits, pauses}) => [sender,
+    [make("a", {href: addressOf({sender})}, title), pauses.length > 0 && [" ", make("b", {class: "warning"}, "paused")]],
+    limits.map(used), hosts.join(", ")];
   return senders.length > 0 && [table("Senders", ["sender", "most used limit", "hosts"], senders.map(cells)),
     hasMore && note("There are more. The search finds each by a part of its name.")];
 }
@@ -52,11 +54,11 @@ function senderList(answer) { // eslint-disable-line no-unused-vars -- cluster.j
  * @returns {Array}
  */
 function senderView(answer) { // eslint-disable-line no-unused-vars -- cluster.js calls it
-  const limitCard = ({section, used, limit, text, notes = [], command}) => make("section", {class: "card limit"},
+  const limitCard = ({section, counter, used, limit, text, notes = [], command}) => make("section", {class: "card limit", "data-key": counter ?? text},
     make("h2", {}, `limit “${section}”`), make("p", {}, text, bar(used, limit)), notes.map(each => note(sentence(capital(each)))),
-    command && note("To raise it, replace NUMBER: ", copyable(command)));
+    command && offered(command, "To raise it, replace NUMBER: "));
   const pauseCard = ({pause, text, command}) => make("div", {class: "card", "data-level": "warning"},
-    make("p", {}, make("b", {}, `PAUSED: ${pause}`), ` ${text}`), note("To end the pause: ", copyable(command)));
+    make("p", {}, make("b", {}, `PAUSED: ${pause}`), ` ${text}`), offered(command, "To end the pause: "));
 
   return [gapsOf(answer), answer.senders.map(({title, hosts, remark, pauses, queue, results, limits}) => [
     answer.senders.length > 1 && make("h2", {}, title), make("div", {class: "tasks"}, pauses.map(pauseCard)),

@@ -19,7 +19,7 @@ async function get(path, query) {
 /* The status is the page. Without one of the other answers, only a section says that it is unknown. */
 async function gather({kind, name}) {
   const status = await get("page.json", {[kind === "counter" ? kind : "find"]: name});
-  Object.assign(clock, {now: status.time_ms / 1000, offset: status.zone.offset_s});
+  Object.assign(clock, {now: status.time_ms / 1000, zone: status.zone});
   const hours = Math.floor(clock.now / 3600) - Math.floor(startOfDay(0) / 3600) + 1;
   const optional = (path, query, list) => get(path, query).catch(error => ({[list]: [], error: `Unknown: ${error.message}`}));
   const [changes, today, senders] = await Promise.all([
@@ -61,7 +61,7 @@ async function refresh() {
     const moved = shown !== null && (shown.kind !== facts.kind || shown.name !== facts.name);
     [shown, stale] = [facts, ""];
     showAll();
-    if (moved) byId("first").focus();
+    if (moved) takePlace(facts);
   } catch (error) {
     if (turn !== turns) return;
     showStale(error instanceof TypeError || error.name === "TimeoutError" ? undefined : sentence(capital(error.message)));
@@ -79,7 +79,8 @@ function copy(button) {
 }
 
 document.addEventListener("click", ({target}) => {
-  const button = target.closest("button");
+  const button = target.closest("button"), link = target.closest("a[href*='=']");
+  if (link && shown) leavePlace(shown, link);
   if (button?.matches("[data-copy]")) copy(button);
   if (button?.matches("[data-list]")) {
     lengths[button.dataset.list] = Number(button.dataset.length);

@@ -87,6 +87,19 @@ bool pause_covers_counter(const struct pause_name *pause, const char *counter) {
     return pause_names_equal(pause, &of_limit);
 }
 
+bool pause_may_be_bypassed(const struct pause_name *pause, const json_t *mail) {
+    size_t i;
+    const json_t *row;
+
+    json_array_foreach(json_object_get(mail, "limits"), i, row) {
+        const struct pause_name of_row = pause_name_of_counter(field_text(row, "name"));
+        if (pause_names_equal(pause, &of_row) && field_number(row, "queued") > 0) {
+            return false;
+        }
+    }
+    return pause->kind == PAUSE_TO;
+}
+
 bool pauses_have_room(const json_t *pauses, const struct pause_name *name) {
     const bool is_of_one_sender = name->kind == PAUSE_FROM && strstr(name->value, "*@") == NULL;
     const size_t max = is_of_one_sender ? PAUSES_MAX : 2 * PAUSES_MAX;

@@ -28,6 +28,11 @@ struct pause_name pause_name_make(enum pause_kind kind, const char *value);
  */
 bool pause_covers_counter(const struct pause_name *pause, const char *counter);
 
+/** A relay can take a receiver's mail past its pause. For a program that does not ask the mail
+ * server for its routes, only mail that is queued under such a pause shows that it works.
+ * @param mail  the table of mail */
+bool pause_may_be_bypassed(const struct pause_name *pause, const json_t *mail);
+
 /** Return whether another pause can be set. When PAUSES_MAX are in force, there is as much room
  * again for the wider ones that can replace those of single senders, and always for all mail. */
 bool pauses_have_room(const json_t *pauses, const struct pause_name *name);

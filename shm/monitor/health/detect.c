@@ -496,7 +496,7 @@ static void add_drained_node_notes(const struct snapshot *snapshot, struct probl
     }
 }
 
-void problem_add_pause_note(struct problem_list *out, const json_t *pause) {
+static void add_pause_note(struct problem_list *out, const json_t *pause, bool is_unsure) {
     char cost[PROBLEM_PART_MAX] = "";
     char command[PROBLEM_PART_MAX] = "";
     const struct problem_facts facts = {.kind = PROBLEM_PAUSE,
@@ -517,7 +517,12 @@ void problem_add_pause_note(struct problem_list *out, const json_t *pause) {
         pause_write_command(text, "resume", &name);
         (void)fclose(text);
     }
-    problem_add(out, &facts, "PAUSED: %s", field_text(pause, "pause"));
+    problem_add(out, &facts, "%s: %s", is_unsure ? "Paused, unless a relay takes it" : "PAUSED",
+                field_text(pause, "pause"));
+}
+
+void problem_add_pause_note(struct problem_list *out, const json_t *pause) {
+    add_pause_note(out, pause, /* is_unsure = */ false);
 }
 
 /* Drained nodes and witnesses get no session. */
@@ -656,6 +661,7 @@ void problems_detect(const struct snapshot *snapshot, int64_t warn_after_ms,
 
     /* Each host has all pauses of the cluster, so these need not come from the status file. */
     json_array_foreach(snapshot->pauses, i, pause) {
-        problem_add_pause_note(out, pause);
+        const struct pause_name name = pause_name_of_counter(field_text(pause, "counter"));
+        add_pause_note(out, pause, pause_may_be_bypassed(&name, snapshot->mail));
     }
 }

@@ -126,6 +126,9 @@ static json_t *query_of_search(const char *find) {
     return json_pack("{s:s, s:[s, s]}", "find", part, "senders", typed.login, typed.other);
 }
 
+static void add_pauses(const struct sender_survey *survey, const char *sender, bool is_envelope,
+                       json_t *pauses);
+
 static json_t *list_ranked_senders(const struct sender_survey *survey) {
     json_t *senders = json_array();
 
@@ -133,7 +136,12 @@ static json_t *list_ranked_senders(const struct sender_survey *survey) {
         const struct ranked_counter *row = &survey->ranking.row[i];
         json_t *limit = sender_limit_json(survey, row->counter);
         if (limit != NULL) {
-            (void)json_array_append_new(senders, sender_json(row->sender, json_pack("[o]", limit)));
+            json_t *sender = sender_json(row->sender, json_pack("[o]", limit));
+            json_t *pauses = json_array();
+
+            add_pauses(survey, row->sender, /* is_envelope = */ false, pauses);
+            (void)json_object_set_new(sender, "pauses", pauses);
+            (void)json_array_append_new(senders, sender);
         }
     }
     return senders;

@@ -10,6 +10,7 @@ import subprocess
 import tempfile
 import time
 import unittest
+import unittest.mock
 import urllib.parse
 from collections.abc import Callable
 from typing import Any
@@ -207,7 +208,7 @@ class InACluster(Case):
             self.assertEqual(self.page.run("document.images.length"), 0)
 
             # What was full today is known on each node.
-            self.see("#today", r"^1 limit was full .* mx.example.com host \d+ (s|min) 0 connections ", want)
+            self.see("#today", r"^1 limit was full .* mx.example.com host (\d+[sm] )+0 connections ", want)
             def was_full(node: Node) -> bool:
                 want()
                 return re.search(r"\nhost:mx.example.com +6 .* \d+[sm]\n", node.ask("history")[1]) is not None
@@ -354,6 +355,71 @@ class OnASingleHost(Case):
         self.see("#holds", " of 60. Show more")
         self.assertEqual(cluster.get("/metrics")[2].count('kind="pause"'), 60)
 
+    def test_a_row_and_its_page_have_the_same_times(self) -> None:
+        self.enterContext(unittest.mock.patch.dict(os.environ, TZ="CET-1CEST,M3.5.0,M10.5.0/3"))
+        cluster, node = self.start('[limit "each"]\ncount_per = sender\nrecipient_rate = 20/2h\n' + limits())
+        send(node, "--domain", "c.example", "--sender", "bob", "--recipients", "20")
+        self.open(cluster)
+        with reporting(os.path.join(node.directory, node.segment), {"name": "limit:each,sender:bob", "queued": 60, "oldest_s": 9000}):
+            self.see("#queues", "20 of 20 recipients in 2h 60 .* 2h 30m ")
+            self.search("bob", "20 of 20 recipients in 2h ")
+            self.see("#sender", "the oldest for 2h 30m")
+
+        self.go("host:blue.example", "blue.example")
+        for days in 90, 180, 270:  # one of them is beyond a change of the offset
+            self.assertEqual(node.ask("override", "set", "--host", "blue.example", str(days), "--for", f"{days}d")[0], 0)
+            [override] = json.loads(node.ask("override", "list", "--json")[1])["overrides"]
+            until = subprocess.check_output(["date", "-d", f"@{override['until']}", "+%F %R"], text=True).strip()
+            self.see("#limits", f"0 of {days} .*Override until {until},")
+
+    def test_a_long_pause_has_an_end(self) -> None:
+        cluster, node = self.start(limits())
+        self.assertEqual(node.ask("pause", "--from", "eve", "--for", "340d")[0], 0)
+        self.open(cluster)
+        self.see("#holds", r"^PAUSED: --from eve until \d{4}-\d\d-\d\d \d\d:\d\d at the latest, by ")
+
+    def test_commands_stay_what_they_were(self) -> None:
+        cluster, node = self.start('[limit "each"]\nhosts = *.example.org\ncount_per = host\nconnections = 9\n' + limits())
+        self.open(cluster)
+        self.go("host:blue.example", "blue.example")
+        self.tab_to("#limits button")
+        self.page.press("Enter")
+        self.see("#copied", r"^Copied\.$", lambda: self.page.press("Enter"))
+        self.assertTrue(self.page.run("(copy(document.activeElement), (box => box.width > 40 && box.bottom < innerHeight)"
+                                      "(byId('copied').getBoundingClientRect()))"))
+        focused = self.page.run("document.activeElement.ariaLabel")
+        self.run_command(30)
+        self.see("#limits", "override clear")
+        self.assertEqual(self.page.run("document.activeElement.ariaLabel"), focused)
+
+        self.assertEqual(node.ask("override", "set", "--limit", "each", "--host", "a.example.org", "2", "--for", "1h")[0], 0)
+        self.go("limit:each,host:a.example.org", "a.example.org")
+        self.see("#limits", "0 of 2 connections .* override clear")
+        self.assertNotIn("Only its file", self.text("#limits"))
+
+    def test_a_list_of_senders(self) -> None:
+        cluster, node = self.start(QUICK_START)
+        for n in range(20):
+            send(node, "--domain", "c.example", "--sender", f"user{n:02}")
+        self.assertEqual(node.ask("pause", "--from", "user18")[0], 0)
+        self.open(cluster)
+        self.page.resize(1000, 500)
+        self.see("#senders", "user17 1 of .* user18 paused 1 of .* user19 1 of ")
+        self.assertLess(*self.page.run("['search', 'holds'].map(id => byId(id).getBoundingClientRect().top)"))
+
+        link = "#senders a[href$=user19]"
+        for back in "history.back()", "document.querySelector('#back a').click()":
+            top = self.page.run(f"document.querySelector('{link}').scrollIntoView(), scrollY")
+            self.assertGreater(top, 500)
+            self.click(link, "user19")
+            self.assertEqual(self.page.run("scrollY"), 0)
+            self.page.run(back)
+            self.see("h1", "^PAUSED")
+            self.assertEqual(self.page.run(f"[scrollY, document.activeElement.matches('{link}')]"), [top, True])
+
+        self.search("user1", "10 senders")
+        self.see("#sender", "user17 1 of .* user18 paused 1 of ")
+
     def test_a_stale_page_is_never_green(self) -> None:
         cluster, node = self.start(limits())
         self.open(cluster)
@@ -425,7 +491,7 @@ class OnASingleHost(Case):
             node.ask("run", "--host", "relay.example", "--wait", "0", "--", "true")
         self.open(cluster)
         with reporting(os.path.join(node.directory, node.segment), {"name": "limit:relay", "queued": 9}):
-            self.see("#queues", r"4 of 4 messages in 10 s \d+ of 50 new connections in 10 s", send)
+            self.see("#queues", r"4 of 4 messages in 10s \d+ of 50 new connections in 10s", send)
             self.assertEqual(self.page.run("document.querySelectorAll('#queues .bar').length"), 2)
             for width in (320, 820):
                 self.page.resize(width, 900)

@@ -143,10 +143,12 @@ class OnASingleHost(unittest.TestCase):
 
         self.assertEqual(node.ask("pause", "--to", "big")[0], 0)
         self.assertEqual(verdict(cluster, "limit:big"), "paused unless relayed")
+        self.assertRegex(cluster.get("/status.txt")[2], "(?m)^note +Paused, unless a relay takes it: --to big")
         self.assertIn("mail is PAUSED", explain(node, "big")["answer"])
         row = {"name": page(cluster)["holds"][0]["about"].partition(",")[0], "queued": 9, "closed": 9}
         with reporting(os.path.join(node.directory, node.segment), row):
             wait_for("the pause", lambda: verdict(cluster, "limit:big") == "paused")
+            self.assertRegex(cluster.get("/status.txt")[2], "(?m)^note +PAUSED: --to big")
 
 
 if __name__ == "__main__":
