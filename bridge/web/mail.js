@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: MIT
 /* The table of mail: what waits in the queues of all nodes, and until when. A figure that no node has reported is null. */
 /* global note, make, showSection, table, number, counted, listed, nameOf, counterLink, usage, usageOf, line, sentence,
-   shortened, causeOf, isAboutLimit, hasChart, mailChart, clock, when, duration */
+   shortened, causeOf, isAboutLimit, hasChart, mailChart, clock, duration */
 
 /**
  * @typedef {{name: string, state: string, connections: ?number, connection_limit: ?number, queued: ?number,
