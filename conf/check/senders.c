@@ -14,10 +14,12 @@
 #include <string.h>
 #include <strings.h>
 
+#include "base/macros.h"
 #include "conf/base/address_name.h"
 #include "conf/base/local_user.h"
 #include "conf/base/name.h"
 #include "conf/base/passwd_file.h"
+#include "conf/base/spelling.h"
 
 enum { PASSWD_STRINGS_SIZE = 4096 }; /* for the strings of a struct passwd */
 
@@ -102,4 +104,37 @@ enum sender_kind sender_kind_of(const char *sender) {
         return SENDER_USER;
     }
     return *sender == '*' ? SENDER_DOMAIN : SENDER_LOGIN;
+}
+
+/* A local user is listed by name and by number, and an international domain also in spellings that
+ * have a '_'. The rule set does not keep which of these the file has. */
+const char *sender_sole_of_limit(const struct conf *conf, const struct conf_limit *limit) {
+    const struct conf_selector *const first = &conf->selector[limit->selector];
+    const struct conf_selector *const end = first + limit->selectors;
+    const char *sole = NULL;
+    bool is_international = false;
+    unsigned user_names = 0;
+    unsigned user_numbers = 0;
+    unsigned others = 0;
+
+    for (const struct conf_selector *each = first; each < end; each++) {
+        is_international |= each->part == CONF_PART_SENDER && spelling_is_international(each->name);
+    }
+    for (const struct conf_selector *each = first; each < end; each++) {
+        const bool is_respelled =
+            is_international && strchr(strchrnul(each->name, '@'), '_') != NULL;
+        if (each->part != CONF_PART_SENDER || is_respelled) {
+            continue;
+        }
+
+        sole = each->name;
+        if (sender_names_user(sole)) {
+            user_names++;
+        } else if (sender_kind_of(sole) == SENDER_USER) {
+            user_numbers++;
+        } else {
+            others++;
+        }
+    }
+    return others + MAX(user_names, user_numbers) == 1 ? sole : NULL;
 }

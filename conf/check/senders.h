@@ -3,7 +3,7 @@
 /** Check a sender that an operator has written against the names that mail servers pass. */
 #include <stdbool.h>
 
-#include <slotshare/slotshare.h>
+#include "conf/conf.h"
 
 /** Return the number of a user of this host; -1: there is none. */
 long sender_find_user(const char *name);
@@ -25,3 +25,6 @@ enum sender_kind { SENDER_LOGIN, SENDER_ADDRESS, SENDER_USER, SENDER_DOMAIN };
 
 /** @param sender  as limits list it */
 enum sender_kind sender_kind_of(const char *sender);
+
+/** Return the sender or the pattern that a [limit] lists, if that is just one; otherwise NULL. */
+const char *sender_sole_of_limit(const struct conf *conf, const struct conf_limit *limit);

@@ -20,8 +20,7 @@ int address_join_options(const struct command *self, const char *binding, const 
 /** The names of one sender's counter, for struct slotshare_section. */
 struct sender_counter {
     char identity[SLOTSHARE_BINDING_MAX + 1], limit[SLOTSHARE_BINDING_MAX + 1];
-    char sender[SLOTSHARE_SENDER_MAX + 1];   /**< with a local user's number and name */
-    char counter[2 * SLOTSHARE_COUNTER_MAX]; /**< "": not known, or a whole section is meant */
+    char counter[SLOTSHARE_COUNTER_MAX + 1]; /**< "": not known, or a whole section is meant */
 };
 
 /** The senders of one command `override`. */

@@ -230,29 +230,8 @@ static bool is_shared(const struct limit_facts *facts) {
         return *sender_of_counter(facts->why.counter[0].counter).text == '*';
     }
 
-    /* A local user can be listed twice, by number and by name. */
-    unsigned numbers = 0;
-    unsigned names = 0;
-    unsigned others = 0;
-    for (uint32_t i = 0; i < section->selectors; i++) {
-        const struct conf_selector *listed = &facts->survey->conf->selector[section->selector + i];
-        if (listed->part != CONF_PART_SENDER) {
-            continue;
-        }
-
-        const enum sender_kind kind = sender_kind_of(listed->name);
-        if (kind == SENDER_DOMAIN) {
-            return true;
-        }
-        if (kind != SENDER_USER) {
-            others++;
-        } else if (sender_names_user(listed->name)) {
-            names++;
-        } else {
-            numbers++;
-        }
-    }
-    return others + MAX(numbers, names) != 1;
+    const char *sole = sender_sole_of_limit(facts->survey->conf, section);
+    return sole == NULL || sender_kind_of(sole) == SENDER_DOMAIN;
 }
 
 static void add_command(json_t *out, const struct limit_facts *facts) {

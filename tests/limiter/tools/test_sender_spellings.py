@@ -83,6 +83,14 @@ class Spellings(PauseCase):
             self.assertFalse(self.leaves(f"bob@{UNICODE}") or self.leaves(f"bob@{ASCII}"))
             self.type(f"override clear --sender {typed}")
 
+    def test_a_limit_of_one_sender_is_not_shared(self):
+        self.begin()
+        for listed, is_shared in (f"bob@{UNICODE}", False), (f"bob@{UNICODE} eve@{UNICODE}", True), (f"*@{UNICODE}", True):
+            self.reload(f'[limit "shop"]\nsenders = {listed}\nmessage_rate = 9/1s\n')
+            [sender] = json.loads(self.type(f"sender --json bob@{UNICODE}"))["senders"]
+            self.assertEqual(sender["limits"][0]["shared"], is_shared, listed)
+            self.type(f"override set 5 --for 1h --sender bob@{UNICODE}", BAD_CONFIG if is_shared else 0)
+
     @needs_adapters
     def test_queued_mail_is_selected_by_any(self):
         queue = [f"from:bob@{UNICODE}\nbob@{UNICODE}", f"from:bob@{ASCII}\nbob@{ASCII}", f"bob@{IN_EXIM}\neve@shop.example"]
