@@ -3,7 +3,9 @@
 /**
  * An HTTP server for GET and HEAD whose clients can take only a bounded part of the process: one
  * thread, and HTTP_CONNECTIONS_MAX descriptors. nng's server bounds neither, and shares its threads
- * with the messages of the members.
+ * with the messages of the members. libmicrohttpd stops accepting at its bound, and limits only the
+ * silence of a client, so slow ones can keep a health check out for ever. Debian's also needs
+ * GnuTLS, which cannot be linked statically into a release.
  *
  * A connection carries one request. If all are taken, a new one replaces the one that is closest to
  * its time limit, so idle clients cannot keep others out.
