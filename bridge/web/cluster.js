@@ -43,7 +43,8 @@ function todayTable({counters, since, error}, isWanted) {
   return error ? note(error) : full.length > 0 && [note(`${least}${counted(full.length, "limit")} ${full.length === 1 ? "was" : "were"} ` +
     `full since ${when(since)}${since > startOfDay(0) ? ", when the history of this host begins" : ""}.`),
   shortened("full limits", full, shown => table("Full today",
-    ["receiver", "#full for", "#from this host", "#longest wait of a process"], shown.map(c => [c.name, counterLink(c.name),
+    ["receiver", "#full for", "#from this host", "#longest wait of a process"], shown.map(c => [c.name,
+      /,sender:\*(,|$)/.test(c.name) ? ["any sender ", make("span", {class: "quiet"}, nameOf(c.name).rest)] : counterLink(c.name),
       duration(c.full_s), counted(c.sent, /[,-](message|recipient)s$/.exec(c.name)?.[1] ?? "connection"),
       c.longest_wait_ms > 0 ? duration(c.longest_wait_ms / 1000) : "–"])))];
 }

@@ -9,8 +9,11 @@
  *
  * There can be far more counters than series. So each series has a *score*, which says how much
  * mail its limit has delayed and admitted. When the table is full, a busier counter replaces the
- * series with the lowest one. The totals of counters without a series are remembered too, to notice
- * when they become active.
+ * series with the lowest one. The running totals of all counters are remembered too, to notice
+ * when one without a series becomes active.
+ *
+ * A limit on senders has a counter for each of them, whose name can be a login. These are added up
+ * in one series, the *total*, whose sender is "*".
  *
  * history_sample.c takes the samples, history_text.c stores the hours, and history_json.c shows
  * them.
@@ -18,12 +21,15 @@
 #include "bridge/web/history.h"
 
 #include <stdbool.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
 #include "base/macros.h"
 #include "bridge/web/history_state.h"
+#include "conf/base/name.h"
 #include "conf/base/sender.h"
+#include "conf/overrides/pause_name.h"
 
 enum {
     STEP_MAX_S = 600, /* a longer time between two samples means that the clock was set */
@@ -255,55 +261,145 @@ static uint32_t increase_over_baseline(uint64_t total, uint64_t baseline) {
     return (uint32_t)(total >= baseline ? total - baseline : total);
 }
 
-/* Begin a series for a counter that has none.
- * @return NULL: the counter was not used since the last sample, or the table is full */
-static struct series *add_series(struct history *history,
+/* The totals of a counter at this sample, and at the previous one. */
+struct sighting {
+    struct seen current, previous;
+};
+
+static struct sighting note_sighting(struct history *history,
+                                     const struct slotshare_counter_stat *stat) {
+    struct seen *seen = &history->seen[stat->index % SEEN_ENTRIES];
+    struct sighting sighting = {.current = {.name_hash = hash_counter_name(stat->name),
+                                            .takes = (uint32_t)stat->takes,
+                                            .refusals = (uint32_t)stat->refusals}};
+
+    if (seen->name_hash == sighting.current.name_hash) {
+        sighting.previous = *seen;
+    }
+    /* The stand-in for another node's counter has no totals, and no index of its own. */
+    if (stat->takes != 0 || stat->refusals != 0) {
+        *seen = sighting.current;
+    }
+    return sighting;
+}
+
+static bool is_active(const struct slotshare_counter_stat *stat, const struct sighting *sighting) {
+    return sighting->current.takes != sighting->previous.takes ||
+           sighting->current.refusals != sighting->previous.refusals ||
+           counter_is_full(stat, /* refused = */ 0);
+}
+
+/* Begin a series of this name for an active counter. @return NULL: the table is full */
+static struct series *add_series(struct history *history, const char *name,
                                  const struct slotshare_counter_stat *stat) {
     const bool is_limited = stat->limit >= 0;
-    const struct seen current = {.name_hash = hash_counter_name(stat->name),
-                                 .takes = (uint32_t)stat->takes,
-                                 .refusals = (uint32_t)stat->refusals};
-    struct seen *seen = &history->seen[stat->index % SEEN_ENTRIES];
-    const struct seen previous = seen->name_hash == current.name_hash ? *seen : (struct seen){0};
-
     const bool is_full = counter_is_full(stat, /* refused = */ 0);
-    const bool is_active =
-        current.takes != previous.takes || current.refusals != previous.refusals || is_full;
     const uint64_t score = retention_score(stat->refusals + (is_full ? 1 : 0), stat->takes);
 
-    struct series *series = NULL;
-    if (is_active) {
-        series = allocate_series(history, is_limited, score);
-    }
-    *seen = current;
+    struct series *series = allocate_series(history, is_limited, score);
     if (series == NULL) {
         return NULL;
     }
 
-    memcpy(series->name, stat->name, sizeof series->name);
+    (void)snprintf(series->name, sizeof series->name, "%s", name);
     series->limit = stat->limit;
     series->used_hour = is_limited ? present_hour(history) : NEVER_USED;
     series->prior_score = score;
     series->added_hour = present_hour(history);
 
-    begin_baseline(history, series, stat, &current, &previous);
-
     history_sort_series(history);
     return series;
+}
+
+/* Add what has happened at a counter since the last sample to the present hour, and to the score.
+ */
+static void add_to_hour(struct history *history, struct series *series,
+                        const struct slotshare_counter_stat *stat, uint32_t sent,
+                        uint32_t refused) {
+    struct hour *hour = &series->hour[present_hour(history) % HISTORY_HOURS];
+    const int64_t wait_ms = MIN(stat->longest_wait_ms, UINT32_MAX);
+    hour->sent += sent;
+    hour->refused += refused;
+    hour->longest_wait_ms =
+        wait_ms > (int64_t)hour->longest_wait_ms ? (uint32_t)wait_ms : hour->longest_wait_ms;
+
+    /* A limit that is full now counts as full for all the time since the last sample. In a total,
+     * that counts once, however many senders are at their limit. */
+    uint32_t full_s = 0;
+    if (counter_is_full(stat, refused) && series->full_sample != history->samples) {
+        series->full_sample = history->samples;
+        full_s = (uint32_t)history->step_s;
+    }
+    hour->full_s += full_s;
+
+    /* With a higher score, this series may no longer be the one to replace next. */
+    series->score += retention_score((uint64_t)refused + full_s, sent);
+    history->victim = history->victim == series ? NULL : history->victim;
+
+    if (stat->limit >= 0 && (sent > 0 || refused > 0 || counter_is_full(stat, /* refused = */ 0))) {
+        series->used_hour = present_hour(history);
+    }
+}
+
+/* The name of a pause has its sender too, so all pauses of senders have one total. */
+static bool name_total(const char *counter, char out[SLOTSHARE_COUNTER_MAX + 1]) {
+    struct name_parts parts;
+    if (!name_split_counter(counter, &parts)) {
+        return false;
+    }
+
+    parts.connection = (struct slotshare_connection){.binding = ",*"};
+    if (counter_is_of_pause(counter)) {
+        parts.limit = PAUSE_OF_SENDERS "*";
+    }
+    return name_join_counter(&parts, out);
+}
+
+/* A total needs no baseline, because it gets the increase of each counter. */
+static void add_to_total(struct history *history, const struct slotshare_counter_stat *stat,
+                         const struct sighting *sighting) {
+    char name[SLOTSHARE_COUNTER_MAX + 1];
+    if (stat->limit < 0 || !is_active(stat, sighting) || !name_total(stat->name, name)) {
+        return;
+    }
+
+    struct series *total = history_find_series(history, name);
+    total = total != NULL ? total : add_series(history, name, stat);
+    if (total == NULL) {
+        return;
+    }
+
+    total->is_total = true;
+
+    uint32_t sent = 0;
+    uint32_t refused = 0;
+    if (history->step_s != 0) { /* as in begin_baseline() */
+        sent = increase_over_baseline(sighting->current.takes, sighting->previous.takes);
+        refused = increase_over_baseline(sighting->current.refusals, sighting->previous.refusals);
+    }
+    add_to_hour(history, total, stat, sent, refused);
 }
 
 /* Add one counter to the present sample. The steps depend on their order: first the series and its
  * baseline are settled, then the increase goes to the hour and the score, and only then do the new
  * totals become the baseline. */
 void history_add(struct history *history, const struct slotshare_counter_stat *stat) {
-    if (!history->storage.records_senders && counter_is_of_sender(stat->name)) {
-        return;
+    const struct sighting sighting = note_sighting(history, stat);
+
+    if (counter_is_of_sender(stat->name)) {
+        add_to_total(history, stat, &sighting);
+        if (!history->storage.records_senders) {
+            return;
+        }
     }
 
     struct series *series = history_find_series(history, stat->name);
-    series = series != NULL ? series : add_series(history, stat);
     if (series == NULL) {
-        return;
+        series = is_active(stat, &sighting) ? add_series(history, stat->name, stat) : NULL;
+        if (series == NULL) {
+            return;
+        }
+        begin_baseline(history, series, stat, &sighting.current, &sighting.previous);
     }
 
     /* A counter with another index was evicted from the segment, and counts from 0 again. */
@@ -313,33 +409,13 @@ void history_add(struct history *history, const struct slotshare_counter_stat *s
     }
     series->encoded_index = ENCODE_INDEX(stat->index);
 
-    /* Add what has happened since the last sample to the present hour. */
-    struct hour *hour = &series->hour[history->latest_s / HOUR_S % HISTORY_HOURS];
-    const uint32_t sent = increase_over_baseline(stat->takes, series->takes);
-    const uint32_t refused = increase_over_baseline(stat->refusals, series->refusals);
-    const int64_t wait_ms = MIN(stat->longest_wait_ms, UINT32_MAX);
-    hour->sent += sent;
-    hour->refused += refused;
-    hour->longest_wait_ms =
-        wait_ms > (int64_t)hour->longest_wait_ms ? (uint32_t)wait_ms : hour->longest_wait_ms;
-
-    /* A limit that is full now counts as full for all the time since the last sample. */
-    const uint32_t full_s = counter_is_full(stat, refused) ? (uint32_t)history->step_s : 0;
-    hour->full_s += full_s;
-
-    /* With a higher score, this series may no longer be the one to replace next. */
-    series->score += retention_score((uint64_t)refused + full_s, sent);
-    history->victim = history->victim == series ? NULL : history->victim;
-
-    /* Advance the baseline. */
+    add_to_hour(history, series, stat, increase_over_baseline(stat->takes, series->takes),
+                increase_over_baseline(stat->refusals, series->refusals));
     series->takes = stat->takes;
     series->refusals = stat->refusals;
 
     /* A counter that has lost its limit keeps the last one in its history. */
     if (stat->limit >= 0) {
         series->limit = stat->limit;
-        series->used_hour = sent > 0 || refused > 0 || counter_is_full(stat, /* refused = */ 0)
-                                ? history->latest_s / HOUR_S
-                                : series->used_hour;
     }
 }

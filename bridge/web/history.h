@@ -27,7 +27,8 @@ struct history_storage {
     const char *text;
     void (*store)(void *arg, const char *text); /**< called on any thread, but on one at a time */
     void *arg;
-    /** Also keep the history of senders' counters, although their names are logins. */
+    /** Besides the totals, keep the history of each sender's counter, although that names a login.
+     */
     bool records_senders;
 };
 

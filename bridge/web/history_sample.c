@@ -50,10 +50,7 @@ void history_sample_counter(struct history *history, const struct slotshare_coun
  *
  * - Because mail waits, the limit counts as full since the last sample.
  * - Its totals of 0 add no connections. They become the baseline of the series, from which the
- *   counter will count if it appears here later.
- * - Its index, 0, matters to other counters only while this limit has no series. Then the stand-in
- *   replaces the totals that history->seen[] remembers for the real counter with that index. If
- *   that counter has no series either, its next sample takes all of its totals as new. */
+ *   counter will count if it appears here later. */
 static void add_remote_wait(struct history *history, const struct cluster_wait *wait,
                             const struct slotshare_explanation *found) {
     struct slotshare_counter_stat stat = {
@@ -75,11 +72,25 @@ static void add_remaining_waits(struct history *history, slotshare *segment,
     }
 }
 
+/* A sender can have an override, so a total shows the limit of a sender that has none. */
+static void read_limits_of_totals(struct history *history, slotshare *segment,
+                                  struct slotshare_explanation *found) {
+    for (size_t i = 0; i < history->series_count; i++) {
+        struct series *series = history->series[i];
+        if (series->is_total && series->used_hour == present_hour(history) &&
+            slotshare_explain_counter(segment, series->name, found) == SLOTSHARE_OK &&
+            found->counter[0].limit >= 0) {
+            series->limit = found->counter[0].limit;
+        }
+    }
+}
+
 void history_end_sample_and_unlock(struct history *history, slotshare *segment) {
     struct slotshare_explanation found;
 
     if (segment != NULL) {
         add_remaining_waits(history, segment, &found);
+        read_limits_of_totals(history, segment, &found);
     }
 
     const bool must_store = history->samples % STORE_SAMPLES == 0;

@@ -29,7 +29,7 @@ struct hour {
     uint32_t full_s; /* for how long the limit was full, or delayed mail */
 };
 
-/* The history of one counter. */
+/* The history of one counter, or the total of a limit on senders. */
 struct series {
     char name[SLOTSHARE_COUNTER_MAX + 1];
     int limit;                /* the counter's limit; negative: it never had one */
@@ -38,6 +38,8 @@ struct series {
     uint64_t score;           /* retention_score() of the whole week */
     uint64_t prior_score;     /* retention_score() of its counter's totals when it was added */
     uint64_t added_hour;
+    bool is_total;        /* it has got the counter of a sender since the bridge has started */
+    uint32_t full_sample; /* the last sample that has counted it as full */
     struct hour hour[HISTORY_HOURS]; /* by the number of the hour % HISTORY_HOURS */
     uint32_t encoded_index;          /* ENCODE_INDEX() of its counter, or INDEX_UNKNOWN */
 };
@@ -64,7 +66,7 @@ struct history {
     struct series *series[HISTORY_COUNTERS]; /* sorted by name; they point into `pool` */
     struct series pool[HISTORY_COUNTERS];    /* the system provides only the memory that is used */
 
-    /* The totals of counters without a series at the last sample, by their index % SEEN_ENTRIES. */
+    /* The totals of all counters at the last sample, by their index % SEEN_ENTRIES. */
     struct seen {
         uint32_t name_hash, takes, refusals;
     } seen[SEEN_ENTRIES];

@@ -209,10 +209,48 @@ static void kept_over_a_restart(void **state) {
     free(text);
 }
 
+/* Two senders are at their limit for a minute, and a third is paused. */
+static void senders_have_one_total(void **state) {
+    static const char *const names[] = {"limit:each,sender:secret1,recipients",
+                                        "limit:each,sender:secret2,domain:a.example,recipients",
+                                        "limit:pause:from:secret3,sender:secret3,node"};
+    (void)state;
+
+    for (int records = 0; records <= 1; records++) {
+        struct history *history =
+            history_open((struct history_storage){.records_senders = records});
+        for (uint64_t i = 0; i <= 12; i++) {
+            history_begin_sample(history, BEGIN + 5 * i);
+            for (uint32_t k = 0; k < 3; k++) {
+                struct slotshare_counter_stat stat = {.limit = 5,
+                                                      .share = 5,
+                                                      .cluster_in_use = 5,
+                                                      .index = k,
+                                                      .takes = 100 + i,
+                                                      .refusals = 3 * i};
+                (void)snprintf(stat.name, sizeof stat.name, "%s", names[k]);
+                history_add(history, &stat);
+            }
+            add(history, "stand-in", 0, 0, 0);
+        }
+
+        char *text = history_serialize(history);
+        free(history);
+        assert_int_equal(strstr(text, "secret") != NULL, records);
+        assert_non_null(strstr(text, " limit:pause:from:*,sender:*,node\n"));
+
+        history = history_open((struct history_storage){.text = text});
+        expect(history, 24, "limit:each,sender:*,recipients", 24, 72, 60);
+        free(history);
+        free(text);
+    }
+}
+
 int main(void) {
     const struct CMUnitTest tests[] = {cmocka_unit_test(sums),
                                        cmocka_unit_test(evicted_counter_begins_again),
                                        cmocka_unit_test(full_below_the_limit),
+                                       cmocka_unit_test(senders_have_one_total),
                                        cmocka_unit_test(bounded),
                                        cmocka_unit_test(keeps_the_busiest),
                                        cmocka_unit_test(without_limit),
