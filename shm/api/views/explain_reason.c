@@ -13,6 +13,7 @@
 #include <stdio.h>
 
 #include "base/macros.h"
+#include "conf/base/value.h"
 #include "shm/api/readonly_view.h"
 
 /* With parts of 1, Postfix limits its concurrency for each recipient, and not for each domain. */
@@ -23,8 +24,9 @@ struct sentence {
     const struct segment *segment;
     const struct slotshare_limit *limit;
     const struct decision_facts *facts;
-    char subject[48]; /* of a rate limit, such as "one more" */
-    char outlook[96]; /* such as ": one more can begin in 3 s"; "": no time is known */
+    struct rate_text rate; /* a rate limit as it is written, such as "200/h" */
+    char subject[48];      /* of a rate limit, such as "one more" */
+    char outlook[96];      /* such as ": one more can begin in 3 s"; "": no time is known */
     char *text;
     size_t size;
 };
@@ -50,10 +52,19 @@ static void set_subject_and_outlook(struct sentence *out) {
     }
 }
 
+/* A share means nothing to those who read this in a mail queue, so name the limit as written. */
 static void describe_usage_of_rate(struct sentence *out) {
     const struct slotshare_limit *limit = out->limit;
-    WRITE(out, "%d of %d used on this host within %u s%s", limit->in_use, limit->share,
-          limit->seconds, out->outlook);
+    const int left = limit->limit - MAX(limit->in_use, limit->cluster_in_use);
+
+    if (left <= 0) {
+        WRITE(out, "the limit of %s is used up%s", out->rate.text, out->outlook);
+    } else if (out->facts->has_room || left < (int)out->facts->events) {
+        WRITE(out, "the limit of %s has %d left%s", out->rate.text, left, out->outlook);
+    } else {
+        WRITE(out, "this host has used its part of the limit of %s%s", out->rate.text,
+              out->outlook);
+    }
 }
 
 static void describe_room(struct sentence *out) {
@@ -76,25 +87,22 @@ static void describe_room(struct sentence *out) {
 static void describe_used_rate(struct sentence *out) {
     const struct slotshare_limit *limit = out->limit;
     const int events = (int)out->facts->events;
-    const char *where = segment_is_clustered(out->segment) ? " in the cluster" : "";
+    const bool is_used_here = limit->in_use > 0 && limit->in_use + events > limit->share;
 
     if (events > 1 && events > limit->share && limit->retry_ms == UINT64_MAX) {
-        WRITE(out, "%s needs more than this host's share of %d (%d of %d used%s within %u s)",
-              out->subject, limit->share, limit->cluster_in_use, limit->limit, where,
-              limit->seconds);
-    } else if (limit->in_use > 0 && limit->in_use + events > limit->share) {
+        WRITE(out, "%s needs more than this host's part of the limit of %s, which has %d left",
+              out->subject, out->rate.text, MAX(limit->limit - limit->cluster_in_use, 0));
+    } else if (is_used_here) {
         describe_usage_of_rate(out);
     } else if (limit->cluster_in_use + events > limit->limit) {
-        WRITE(out, "%d of %d used%s within %u s", limit->cluster_in_use, limit->limit, where,
-              limit->seconds);
+        out->outlook[0] = '\0'; /* only the hosts that have sent the mail know a time */
+        describe_usage_of_rate(out);
     } else if (limit->in_use < limit->share) {
         WRITE(out, "this host does not know yet what others have used of its part: it requests a "
                    "share");
     } else {
-        WRITE(out,
-              "this host's share of the limit of %d is 0 now (%d used%s within %u s); it has "
-              "requested more",
-              limit->limit, limit->cluster_in_use, where, limit->seconds);
+        WRITE(out, "this host has no part of the limit of %s now; it has requested one",
+              out->rate.text);
     }
 }
 
@@ -132,9 +140,9 @@ static void describe_reserve_of_rate(struct sentence *out) {
     } else {
         WRITE(out,
               "this host has no session with the cluster, and others may have used its part of the "
-              "limit of %d: mail waits until it reaches a coordinator, or until that mail no "
+              "limit of %s: mail waits until it reaches a coordinator, or until that mail no "
               "longer counts",
-              limit->limit);
+              out->rate.text);
     }
 }
 
@@ -213,9 +221,9 @@ static void describe_refusal(struct sentence *out, enum slotshare_refusal refusa
         break;
     case SLOTSHARE_REFUSAL_NOT_STORED:
         WRITE(out,
-              "slotshare-bridge must first save the count to disk (%d of %d used on this host "
-              "within %u s)%s",
-              limit->in_use, limit->share, limit->seconds,
+              "slotshare-bridge must first save the count to disk, although the limit of %s has "
+              "room%s",
+              out->rate.text,
               readonly_bridge_is_running(out->segment)
                   ? ""
                   : ": start slotshare-bridge if it has ended");
@@ -238,6 +246,7 @@ void explain_format_reason(const struct segment *segment, const struct slotshare
     struct sentence sentence = {.segment = segment,
                                 .limit = limit,
                                 .facts = facts,
+                                .rate = value_format_rate(limit->limit, limit->seconds),
                                 .text = out->reason,
                                 .size = sizeof out->reason};
 

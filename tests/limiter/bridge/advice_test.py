@@ -261,7 +261,7 @@ class SingleHost(Case):
         node.process.send_signal(signal.SIGSTOP)
         self.assertLess(worker.take_all(), 50)
         reason = json.loads(node.ask("explain", "--host", HOST, "--json")[1])["reason"]
-        self.assertRegex(reason, r"must first save the count .* s\)$")
+        self.assertRegex(reason, r"must first save the count .* has room$")
         node.kill()
         self.assertIn("start slotshare-bridge if it has ended", explain(node))
         node.start()
