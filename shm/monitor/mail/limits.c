@@ -244,6 +244,25 @@ const struct bound *limits_find_exhausted_rate(const struct limits_view *limits,
     return NULL;
 }
 
+uint64_t limits_lasting_cause(const struct limits_view *limits,
+                              const struct slotshare_explanation *why, unsigned recipients) {
+    for (unsigned i = 0; i < limits->count; i++) {
+        const struct bound *bound = &limits->bound[i];
+        if (bound->index != why->decisive || bound->admits) {
+            continue;
+        }
+
+        if (bound->is_closed) {
+            return bound->id +
+                   1; /* an override can close the quota for which the mail has waited */
+        }
+        if (bound_is_quota(bound) && !bound_has_room(bound, recipients)) {
+            return bound->id;
+        }
+    }
+    return 0;
+}
+
 const struct bound *limits_find_futile(const struct limits_view *limits, int64_t wait_ms) {
     for (unsigned i = 0; i < limits->count; i++) {
         if (limits->bound[i].is_closed) {

@@ -77,6 +77,12 @@ bool limits_any_enforced_with_unit(const struct limits_view *limits, enum slotsh
  * @param wait_ms  negative: no timeout, so only a closed limit is */
 bool bound_is_futile_to_wait_for(const struct bound *bound, int64_t wait_ms);
 
+/** Identify the *lasting cause* for which mail waits: a quota that is used up, or a limit that is
+ * closed, as by a pause. It is the limit that the reason of the explanation is about.
+ * @return 0: no limit refuses, or only for a moment */
+uint64_t limits_lasting_cause(const struct limits_view *limits,
+                              const struct slotshare_explanation *why, unsigned recipients);
+
 /** Find a limit for which waiting is in vain; a closed one before others. @return NULL: none */
 const struct bound *limits_find_futile(const struct limits_view *limits, int64_t wait_ms);
 
@@ -105,6 +111,11 @@ static inline bool bound_is_by_sender(const struct bound *bound) {
 /** A pace comes and goes with a receiver's replies, so it is in no key of a view. */
 static inline bool bound_is_pace(const struct bound *bound) {
     return (bound->flags & SLOTSHARE_DETAIL_PACE) != 0;
+}
+
+/** Is it a written rate whose window is longer than a minute? */
+static inline bool bound_is_quota(const struct bound *bound) {
+    return bound->window_ms > 60000 && !bound_is_pace(bound);
 }
 
 /** Would the message fit, but for the claim of a larger one? A call of the thread that has made the

@@ -221,6 +221,19 @@ bool result_defers_mail(const struct request *request, int result) {
     return slotshare_must_hold(result) || request->needs_limits;
 }
 
+static uint64_t lasting_cause(const struct request *request,
+                              const struct slotshare_explanation *why,
+                              const struct limits_view *limits) {
+    return limits_lasting_cause(limits, why, clamp_recipient_count(count_recipients(request)));
+}
+
+static void answer_with_decisive_limit(struct client *client, const char *verdict,
+                                       const struct slotshare_explanation *why) {
+    const struct slotshare_limit *limit = &why->counter[why->decisive];
+    const char *name = limit->section[0] != '\0' ? limit->section : limit->counter;
+    client_append(client, "%s mail waits for %s: %s\n", verdict, name, why->reason);
+}
+
 /* Answer "no", and name the limit that refuses. If none does, because capacity has become free
  * meanwhile or is only reserved for other mail, name the last limit. */
 static void answer_with_blocking_limit(struct service *service, struct client *client) {
@@ -232,14 +245,29 @@ static void answer_with_blocking_limit(struct service *service, struct client *c
         return;
     }
 
+    part_of(&client->request)->logged_cause = lasting_cause(&client->request, &why, &limits);
     if (why.would_admit) {
         const struct slotshare_limit *last = &why.counter[limits.bound[limits.count - 1].index];
         client_append(client, "no mail waits for %s: other mail comes first\n", last->section);
     } else {
-        const struct slotshare_limit *limit = &why.counter[why.decisive];
-        const char *name = limit->section[0] != '\0' ? limit->section : limit->counter;
-        client_append(client, "no mail waits for %s: %s\n", name, why.reason);
+        answer_with_decisive_limit(client, "no", &why);
     }
+}
+
+void answer_held(struct service *service, struct client *client, struct part *part) {
+    struct slotshare_explanation why;
+    struct limits_view limits;
+    uint64_t cause = 0;
+    if (read_limits_of_request(service, &client->request, &why, &limits) == SLOTSHARE_OK) {
+        cause = lasting_cause(&client->request, &why, &limits);
+    }
+
+    if (cause == 0 || cause == part->logged_cause) {
+        client_append(client, "no mail waits: its host has no slot\n");
+        return;
+    }
+    part->logged_cause = cause;
+    answer_with_decisive_limit(client, "no log", &why);
 }
 
 /* The next delivery is cut. That fails if it is forced, or if Exim lacks our hold_domains. */

@@ -116,6 +116,7 @@ static bool hold_if_paused(struct service *service, struct client *client, struc
     if (part->hold != HOLD_PAUSED_SENDER || part->held_until <= service_clock()) {
         part_postpone_for_lack_of_slot(request);
         part->hold = HOLD_PAUSED_SENDER;
+        part->logged_cause = 0;
         append_name_of_pause(service, client);
     }
     client_append(client, "\n");
@@ -173,5 +174,10 @@ void exim_answer_before_routing(struct service *service, struct client *client,
          * not come, Exim asks nothing more, and the message's log still ends with our refusal. */
         service->delivery_at = service_clock();
     }
-    client_append(client, part->is_held ? "no mail waits: its host has no slot\n" : "ok\n");
+
+    if (part->is_held) {
+        answer_held(service, client, part);
+    } else {
+        client_append(client, "ok\n");
+    }
 }

@@ -36,22 +36,32 @@ static struct {
 
 static int postlog = -1; /* a socket to postlogd(8) */
 
-/* Send a problem to postlogd if it is due. postlog(1) would do this, but Debian does not let
- * other users than root run it. */
-static void write_to_postlog(enum problem problem) {
-    char line[sizeof problems->text + LOG_PREFIX_BYTES];
+/* postlog(1) would do this, but Debian does not let other users than root run it. */
+static bool send_to_postlog(const char *level, const char *text) {
+    char line[TEXT_BYTES + LOG_PREFIX_BYTES];
     char host[HOST_BYTES] = "";
-    if (!problems[problem].is_due || postlog < 0 || problems[problem].text[0] == '\0') {
-        return;
-    }
 
     (void)gethostname(host, sizeof host - 1);
-    const int length = snprintf(line, sizeof line, "%s %s slotshare-watcher[%d]: warning: %s",
-                                text_local_time(time(NULL), "%b %d %H:%M:%S").text, host, getpid(),
-                                problems[problem].text);
+    (void)snprintf(line, sizeof line, "%s %s slotshare-watcher[%d]: %s%s",
+                   text_local_time(time(NULL), "%b %d %H:%M:%S").text, host, getpid(), level, text);
+    return send(postlog, line, strlen(line), MSG_DONTWAIT | MSG_NOSIGNAL) >= 0;
+}
 
-    const ssize_t sent = send(postlog, line, (size_t)length, MSG_DONTWAIT | MSG_NOSIGNAL);
-    problems[problem].is_due = sent < 0;
+/* Send a problem to postlogd if it is due. */
+static void write_to_postlog(enum problem problem) {
+    if (problems[problem].is_due && postlog >= 0 && problems[problem].text[0] != '\0') {
+        problems[problem].is_due = !send_to_postlog("warning: ", problems[problem].text);
+    }
+}
+
+bool problems_log_info(char *text) {
+    (void)text_make_printable(text);
+    if (settings->has_log_file) {
+        return postlog >= 0 && send_to_postlog("", text);
+    }
+
+    syslog(LOG_INFO, "%s", text);
+    return true;
 }
 
 void problems_set_postlog_socket(int fd) {

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /** Warnings for Postfix's log, for `slotshare postfix check` and for the report. */
+#include <stdbool.h>
 #include <stddef.h>
 
 /** The kinds of warning. Their order decides where they are shown, apart from the log. */
@@ -41,6 +42,10 @@ struct mail_report;
 
 /** Add the present problems to the report for `slotshare status`. */
 void problems_add_to_report(struct mail_report *report);
+
+/** Write a line that is no warning to Postfix's log. This makes the text printable.
+ * @return false: the log cannot take it now */
+bool problems_log_info(char *text);
 
 /** Take over a socket to postlogd(8), for a Postfix with maillog_file. */
 void problems_set_postlog_socket(int fd);

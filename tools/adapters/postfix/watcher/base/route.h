@@ -19,6 +19,7 @@ struct route {
     int64_t read_at;               /**< time of the snapshot */
     bool is_paused;                /**< its pace has paused this stream, or lets it probe */
     bool probe_may_bounce;         /**< it is paused, and the pace's last refusal was a 5xx reply */
+    uint64_t cause;                /**< limits_lasting_cause() of the snapshot */
     struct limits_view limits;
 };
 

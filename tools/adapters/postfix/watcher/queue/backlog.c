@@ -202,6 +202,8 @@ uint64_t backlog_delivery_key(const char *queue_id, const char *service, const c
 void backlog_remove(struct deferred *message) {
     if (message->is_settling) {
         TAILQ_REMOVE(&settling, message, link);
+    } else {
+        causes_unwatch(message);
     }
     for (unsigned i = 0; i < message->place_count; i++) {
         message->place[i].destination->messages--;
@@ -263,6 +265,7 @@ static struct deferred *add_message(const char *queue_id, struct destination *de
 
     (void)snprintf(message->queue_id, sizeof message->queue_id, "%s", queue_id);
     message->noted_at = now;
+    message->logged.cause = destination->cause;
     message->is_settling = true;
     TAILQ_INSERT_TAIL(&settling, message, link);
 
@@ -277,6 +280,7 @@ static struct deferred *add_message(const char *queue_id, struct destination *de
 static void settle_message(struct deferred *message) {
     TAILQ_REMOVE(&settling, message, link);
     message->is_settling = false;
+    causes_watch(message);
     for (unsigned i = 0; i < message->place_count; i++) {
         lanes_add(&message->place[i]);
     }
@@ -312,6 +316,7 @@ void backlog_add(const char *queue_id, int64_t born_at, const struct route *rout
     }
 
     destination->goes_first = route_has_flag(route, SLOTSHARE_DETAIL_GOES_FIRST);
+    destination->cause = is_aborted ? 0 : route->cause;
     set_equal_hosts(destination, names_of_route(route), equal);
     if (is_aborted) {
         note_refusal(&aborts, route->host, destination, recipients);

@@ -11,14 +11,16 @@
  * A message is forgotten when it is tried again for its next hop, by whomever, because the reason
  * can be another one afterwards.
  */
+#include "tools/adapters/postfix/watcher/queue/causes.h"
 #include "tools/adapters/postfix/watcher/queue/lanes.h"
 
 /** The recipients of one message for one next hop. */
 struct deferred {
     struct keyed keyed;         /**< by backlog_delivery_key() */
-    TAILQ_ENTRY(deferred) link; /**< while it is settling */
+    TAILQ_ENTRY(deferred) link; /**< among the settling messages, or else in causes.c */
     char queue_id[QUEUE_ID_BYTES];
     int64_t noted_at;
+    struct logged_cause logged;
     unsigned recipients;
     bool is_settling; /**< Postfix may still have it in the active queue, so it is in no lane */
     bool is_listed;   /**< a listing has shown it */

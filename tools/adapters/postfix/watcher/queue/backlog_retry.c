@@ -357,6 +357,7 @@ bool backlog_tick(void) {
         backlog_settle();
         retry_mail_that_limits_admit();
         search_for_smaller_messages();
+        causes_log_changes();
         oversized_retry_what_fits();
         listing_start_if_due();
         due_at = now + PASS_EVERY_MS;

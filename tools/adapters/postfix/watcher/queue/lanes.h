@@ -53,6 +53,7 @@ struct destination {
     /* For backlog.c */
     size_t messages; /**< including those that have no place yet */
     int64_t used_at;
+    uint64_t cause; /**< that of its last refusal, whose reason Postfix copies to suspended mail */
     uint64_t equal[CANDIDATES_MAX - 1]; /**< the destinations of its equal MX hosts */
     unsigned equal_count;
     const char *service, *sender, *domain, *host; /**< point into `names` */
