@@ -84,10 +84,11 @@ json_t *server_query(const char *who, int (*run)(const void *data), const void *
     (void)kill(-child, SIGKILL);
     (void)fclose(output);
     patience_left_ms = 0;
-    fprintf(stderr,
-            "warning: %s has not answered within %d s, so this answer lacks the mail server's "
-            "routes. Test its tables and the DNS.\n",
-            who, SERVER_QUERY_PATIENCE_S);
+    fprintf(
+        stderr,
+        "warning: %s has not answered within %d s, so this answer lacks what only the mail server "
+        "knows. Test its tables and the DNS.\n",
+        who, SERVER_QUERY_PATIENCE_S);
     return answer;
 }
 
