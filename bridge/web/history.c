@@ -27,7 +27,6 @@
 
 #include "base/macros.h"
 #include "bridge/web/history_state.h"
-#include "conf/base/name.h"
 #include "conf/base/sender.h"
 #include "conf/overrides/pause_name.h"
 
@@ -341,28 +340,26 @@ static void add_to_hour(struct history *history, struct series *series,
     }
 }
 
-/* The name of a pause has its sender too, so all pauses of senders have one total. */
-static bool name_total(const char *counter, char out[SLOTSHARE_COUNTER_MAX + 1]) {
-    struct name_parts parts;
-    if (!name_split_counter(counter, &parts)) {
-        return false;
-    }
+/* Keep of a counter's name the limit, and the suffix that says what it counts, which is the only
+ * part without a colon. The name of a pause has its sender, so all pauses have one total. */
+static void name_total(const char *counter, char out[SLOTSHARE_COUNTER_MAX + 1]) {
+    const char *limit = counter_is_of_pause(counter) ? "limit:" PAUSE_OF_SENDERS "*" : counter;
+    const char *last_part = strrchr(counter, ',');
+    const char *suffix = strchr(last_part, ':') == NULL ? last_part : "";
 
-    parts.connection = (struct slotshare_connection){.binding = ",*"};
-    if (counter_is_of_pause(counter)) {
-        parts.limit = PAUSE_OF_SENDERS "*";
-    }
-    return name_join_counter(&parts, out);
+    (void)snprintf(out, SLOTSHARE_COUNTER_MAX + 1, "%.*s,sender:*%s", (int)strcspn(limit, ","),
+                   limit, suffix);
 }
 
 /* A total needs no baseline, because it gets the increase of each counter. */
 static void add_to_total(struct history *history, const struct slotshare_counter_stat *stat,
                          const struct sighting *sighting) {
     char name[SLOTSHARE_COUNTER_MAX + 1];
-    if (stat->limit < 0 || !is_active(stat, sighting) || !name_total(stat->name, name)) {
+    if (stat->limit < 0 || !is_active(stat, sighting)) {
         return;
     }
 
+    name_total(stat->name, name);
     struct series *total = history_find_series(history, name);
     total = total != NULL ? total : add_series(history, name, stat);
     if (total == NULL) {

@@ -137,27 +137,6 @@ struct window_text value_format_window(uint32_t seconds) {
     return out;
 }
 
-struct rate_text value_format_rate(int count, uint32_t seconds) {
-    static const struct {
-        const char *name;
-        uint32_t seconds;
-    } units[] = {{"day", DAY_S}, {"h", HOUR_S}, {"min", MINUTE_S}, {"s", 1}};
-    struct rate_text out;
-
-    size_t i = 0;
-    while (seconds % units[i].seconds != 0) {
-        i++;
-    }
-
-    if (seconds == units[i].seconds) {
-        (void)snprintf(out.text, sizeof out.text, "%d/%.3s", count, units[i].name);
-    } else {
-        (void)snprintf(out.text, sizeof out.text, "%d/%u%.3s", count, seconds / units[i].seconds,
-                       units[i].name);
-    }
-    return out;
-}
-
 bool value_parse_duration(const char *text, int64_t min, int64_t max, int64_t *out) {
     int64_t number = 0;
     if (!value_parse_next_number(&text, 1, max, &number)) {

@@ -30,13 +30,6 @@ struct window_text {
 /** Return "hour" or "15 minutes". */
 struct window_text value_format_window(uint32_t seconds);
 
-struct rate_text {
-    char text[32];
-};
-
-/** Return a rate as a file has it: "200/h" or "10/15min". */
-struct rate_text value_format_rate(int count, uint32_t seconds);
-
 /** Parse a time such as 10s, 15min or 1h. @param out  seconds. @return as above */
 bool value_parse_duration(const char *text, int64_t min, int64_t max, int64_t *out);
 

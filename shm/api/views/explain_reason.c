@@ -13,7 +13,7 @@
 #include <stdio.h>
 
 #include "base/macros.h"
-#include "conf/base/value.h"
+#include "base/rate_text.h"
 #include "shm/api/readonly_view.h"
 
 /* With parts of 1, Postfix limits its concurrency for each recipient, and not for each domain. */
@@ -246,7 +246,7 @@ void explain_format_reason(const struct segment *segment, const struct slotshare
     struct sentence sentence = {.segment = segment,
                                 .limit = limit,
                                 .facts = facts,
-                                .rate = value_format_rate(limit->limit, limit->seconds),
+                                .rate = rate_text(limit->limit, limit->seconds),
                                 .text = out->reason,
                                 .size = sizeof out->reason};
 

@@ -236,7 +236,7 @@ SMTP_TEST(a_full_quota_holds_mail_at_each_step_without_an_outcome, QUOTA) {
     slotshare_smtp_closed(b);
     assert_int_equal(slotshare_smtp_connect(a, MAIL(1), FOREVER_MS), SLOTSHARE_FULL);
 
-    assert_non_null(strstr(slotshare_smtp_why(b)->reason, "limit:l,recipients: 20 of 20"));
+    assert_non_null(strstr(slotshare_smtp_why(b)->reason, "limit:l,recipients: the limit of 20/"));
     assert_int_equal(slotshare_smtp_why(a)->retry_ms, 60000);
     assert_string_equal(outcomes(), "A");
 }

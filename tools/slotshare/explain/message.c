@@ -109,10 +109,8 @@ int message_print_absence(const char *program, const json_t *message) {
                      id, server, error);
         return EX_UNAVAILABLE;
     }
-    lines_printf(stderr, LINES_INDENT,
-                 "%s: why %s waits is unknown, because %s has not answered. Run 'slotshare %s "
-                 "check'",
-                 program, id, server, field_text(adapter_named(server), "command"));
+    lines_printf(stderr, LINES_INDENT, "%s: why %s waits is unknown, because %s has not answered",
+                 program, id, server);
     return EX_TEMPFAIL;
 }
 
@@ -160,10 +158,8 @@ static void print_command(const char *words, const json_t *message) {
 }
 
 /* A terminal gets the verdict of the limits as short lines, and a pipe as one. */
-static void print_verdict_of_limits(const struct findings *facts, bool is_verbose) {
-    if (is_verbose) {
-        explain_show(facts);
-    } else if (text_terminal_width(stdout) > 0) {
+static void print_verdict_of_limits(const struct findings *facts) {
+    if (text_terminal_width(stdout) > 0) {
         explain_show_answer(facts);
     } else {
         char *line = explain_summary_line(facts);
@@ -175,7 +171,7 @@ static void print_verdict_of_limits(const struct findings *facts, bool is_verbos
 /* The recipients can be local, and the limits then never see them. So after a failure, the verdict
  * of the limits is only given for such mail in general. */
 void message_explain_receiver(const json_t *message, json_t *receiver, struct findings *facts,
-                              bool as_json) {
+                              enum message_form form) {
     const bool has_failed = field_is_true(receiver, "has_failed");
     const bool limits_hold = limit_state_holds_mail(facts->state);
     const char *domain = field_text(receiver, "domain");
@@ -189,17 +185,21 @@ void message_explain_receiver(const json_t *message, json_t *receiver, struct fi
                    field_text(receiver, "last_reason"));
     facts->target.text = has_failed ? "besides, for such mail" : subject;
 
-    if (as_json) {
+    if (form == MESSAGE_JSON) {
         json_t *limits = explain_json(facts);
         json_t *answer = has_failed ? text_to_json_string(failure)
                                     : json_incref(json_object_get(limits, "answer"));
         (void)json_object_set_new(receiver, "answer", answer);
         (void)json_object_set_new(receiver, "limits", limits);
-    } else if (has_failed) {
-        lines_print(stdout, failure, /* first_indent = */ 0, DEEP_INDENT);
-    }
-    if (!as_json && (!has_failed || limits_hold || !facts->brief)) {
-        print_verdict_of_limits(facts, /* is_verbose = */ !facts->brief);
+    } else {
+        if (has_failed) {
+            lines_print(stdout, failure, /* first_indent = */ 0, DEEP_INDENT);
+        }
+        if (form == MESSAGE_VERBOSE) {
+            explain_show(facts);
+        } else if (!has_failed || limits_hold) {
+            print_verdict_of_limits(facts);
+        }
     }
     facts->target.text = NULL;
 }

@@ -33,9 +33,11 @@ void message_write_identity(const json_t *message, slotshare *handle,
 unsigned message_next_recipients(const json_t *message, const json_t *receiver, slotshare *handle,
                                  struct slotshare_connection to);
 
-/** Print why the mail for a receiver waits, or with `as_json` add that to the receiver. */
+enum message_form { MESSAGE_BRIEF, MESSAGE_VERBOSE, MESSAGE_JSON };
+
+/** Print why the mail for a receiver waits. For MESSAGE_JSON, add that to the receiver instead. */
 void message_explain_receiver(const json_t *message, json_t *receiver, struct findings *facts,
-                              bool as_json);
+                              enum message_form form);
 
 /** After that, print the rest of the answer. @return the exit status */
 int message_finish(const char *program, json_t *message, bool as_json);
