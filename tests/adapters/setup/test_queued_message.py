@@ -15,10 +15,12 @@ from queued_message import Found, exim_attempts, postfix_attempts, postfix_envel
 RECORDS = (b"message_arrival_time: Sun Jan 10 02:39:37 2027\nsender: bob@shop.example\ndone_recipient: a@done.example\n"
            b"original_recipient: list@shop.example\nrecipient: a@Busy.example\nrecipient: b@busy.example\nrecipient: \xff@full.example\n")
 DEFER = (b"\n<a@Busy.example>: x\nrecipient=a@Busy.example\noffset=1\nreason=host mx said: 451 connect to mx: slotshare: no\n\n"
-         b"recipient=\xff@full.example\nstatus=4.4.1\nreason=delivery temporarily suspended: connect to mx[192.0.2.1]:25: slotshare: no\n\n")
+         b"recipient=\xff@full.example\nstatus=4.4.1\n"
+         b"reason=delivery temporarily suspended: connect to mx[192.0.2.1]:25: slotshare: no\n\n")
 MSGLOG = (b"2027-01-10 02:40:18 a@busy.example R=dns T=smtp defer (-44) H=mx [192.0.2.1]: SMTP error from remote: 451 slotshare: no\n"
           b"2027-01-10 02:40:18.250 +0100 b@full.example <list@shop.example> R=dns T=smtp defer (-1): invalid: \"slotshare: mail waits\"\n"
-          b"2027-01-10 02:41:18 a@busy.example defer (-23): domain is held\n2027-01-10 02:41:18 c@new.example defer (-23): domain is held\n")
+          b"2027-01-10 02:41:18 a@busy.example defer (-23): domain is held\n"
+          b"2027-01-10 02:41:18 c@new.example defer (-23): domain is held\n")
 
 
 def described(records, attempts):

@@ -121,6 +121,13 @@ class Case(unittest.TestCase):
 
 
 class InACluster(Case):
+    def test_a_full_quota_of_senders_has_one_row_without_their_names(self) -> None:
+        with Served(limits='[limit "each"]\ncount_per = sender\nmessage_rate = 1/h\n', count=1) as cluster:
+            for sender in "ann", "bob":
+                send(cluster.nodes[0], "--sender", sender, "--domain", "a.example")
+            self.open(cluster)
+            self.see("#today", r"1 limit was full.* any sender limit “each”, messages [^“]*$")
+
     def test_a_pause_is_told_once(self) -> None:
         with Served(limits='[limit "big"]\nhosts = mx.example.com\ncount_per = address\nconnections = 5\n', count=1) as cluster:
             node, worker = cluster.nodes[0], cluster.worker(0)

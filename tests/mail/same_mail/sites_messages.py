@@ -4,6 +4,7 @@
 import json
 import re
 
+from kit.trials.mail_server import CONFIG
 from kit.trials.trial import site, to
 from sender_kinds import login_settings
 from sites import EXIM, POSTFIX
@@ -168,7 +169,8 @@ def message_of_a_hanging_postfix(t):
         typed(t, "printf '#!/bin/sh\\nexec sleep 1000\\n' >/usr/sbin/postcat")
         until_explained(t, sent.queue_id, r"is unknown, because Postfix has not answered.*\[75]$")
 
-        typed(t, """printf '[limit "FACADE"]\\ndomains = two.example\\nmessage_rate = 5/s\\n' >>/etc/slotshare/slotshare.ini; slotshare reload""")
+        t.servers[0].host.write(CONFIG, '[limit "FACADE"]\ndomains = two.example\nmessage_rate = 5/s\n', "a")
+        typed(t, "slotshare reload")
         until_explained(t, "FACADE", r"^FACADE: its limits have room")
     t.open(closed)
     t.finish()

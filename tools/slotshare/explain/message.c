@@ -11,6 +11,7 @@
 
 #include "base/macros.h"
 #include "conf/base/address_name.h"
+#include "conf/base/local_user.h"
 #include "conf/base/sender.h"
 #include "include/private/pauses.h"
 #include "shm/monitor/mail/limits.h"
@@ -222,7 +223,7 @@ static void print_origin(const json_t *message) {
                  field_text(message, "server"), queued_at > 0 ? " since " : "",
                  queued_at > 0 ? text_day_and_time(queued_at).text : "",
                  field_text(message, "from"),
-                 *sender != '\0' ? sender_title(sender).text : "no sender");
+                 *sender != '\0' ? sender_title(sender_forms(sender).counted).text : "no sender");
 }
 
 static void print_next_attempt(const json_t *message) {
