@@ -12,6 +12,7 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "conf/base/limit_title.h"
 #include "conf/base/name.h"
 #include "conf/base/parser.h"
 #include "conf/base/value.h"
@@ -282,7 +283,7 @@ static void compare_raises(struct differences *list, const struct quota_pairs *p
 
     for (size_t i = 0; i < old->raises; i++) {
         if (find_same_raise(pairs, old, &old->raise[i]) == NULL) {
-            add_difference(list, "%s no longer raised", old->raise[i].counter);
+            add_difference(list, "%s no longer raised", limit_title(old->raise[i].counter).text);
         }
     }
 
@@ -290,7 +291,8 @@ static void compare_raises(struct differences *list, const struct quota_pairs *p
         const struct conf_raise *after = &now->raise[i];
         const struct conf_raise *before = find_same_raise(pairs, now, after);
         if (before == NULL || before->limit != after->limit) {
-            add_difference(list, "%s raised to %d", after->counter, (int)after->limit);
+            add_difference(list, "%s raised to %d", limit_title(after->counter).text,
+                           (int)after->limit);
         }
     }
 }

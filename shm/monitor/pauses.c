@@ -108,7 +108,7 @@ bool pauses_have_room(const json_t *pauses, const struct pause_name *name) {
 }
 
 bool pause_has_end(int64_t until) {
-    enum { SHOWN_DAYS = 300 };
+    enum { SHOWN_DAYS = 365 };
     return until < time(NULL) + (int64_t)SHOWN_DAYS * DAY_S;
 }
 

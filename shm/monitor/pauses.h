@@ -37,7 +37,8 @@ bool pause_may_be_bypassed(const struct pause_name *pause, const json_t *mail);
  * again for the wider ones that can replace those of single senders, and always for all mail. */
 bool pauses_have_room(const json_t *pauses, const struct pause_name *name);
 
-/** Return whether the end of a pause is near enough to be shown. One without --for lasts a year. */
+/** Return whether the end of a pause is near enough to be shown. One without --for lasts 366 days,
+ * so its end is shown from its second day on. */
 bool pause_has_end(int64_t until);
 
 /** Write "until 18:07, by root: hacked" of an element. */

@@ -21,6 +21,7 @@
 #include <slotshare/stat.h>
 
 #include "base/macros.h"
+#include "conf/base/limit_title.h"
 #include "conf/base/sender.h"
 #include "conf/overrides/pause.h"
 #include "conf/ruleset/describe.h"
@@ -54,25 +55,16 @@ static json_t *runtime_changes_to_json(const struct conf_changes *changes) {
     /* clang-format on */
 }
 
-static bool is_same_override(const json_t *override, const json_t *other) {
-    return field_equals(override, "of", field_text(other, "of")) &&
-           field_number(override, "limit") == field_number(other, "limit") &&
-           field_number(override, "until") == field_number(other, "until");
+/* Return whether an object of overrides by their "of" has this one, with its number and end. */
+static bool index_has_override(const json_t *index, const json_t *override) {
+    const json_t *found = json_object_get(index, field_text(override, "of"));
+    return found != NULL && field_number(found, "limit") == field_number(override, "limit") &&
+           field_number(found, "until") == field_number(override, "until");
 }
 
-/* Return whether a list of overrides or of nodes' names has this one. */
-static bool list_has_change(const json_t *list, const json_t *wanted) {
-    size_t i;
-    json_t *item;
-    json_array_foreach(list, i, item) {
-        if (json_equal(item, wanted)) {
-            return true;
-        }
-        if (json_is_object(item) && is_same_override(item, wanted)) {
-            return true;
-        }
-    }
-    return false;
+/* To lower a single counter needs no commit. */
+static bool needs_commit(const json_t *override) {
+    return json_object_get(override, "counter") == NULL || field_is_true(override, "raise");
 }
 
 /* Add what the bridge knows and the cluster has not committed yet. */
@@ -82,14 +74,19 @@ static void add_uncommitted_changes(json_t *list, const json_t *status) {
     json_t *waits_for = json_string(*awaited != '\0' ? awaited : "the coordinator");
     json_t *overrides = json_object_get(list, "overrides");
     json_t *drained = json_object_get(list, "drained");
+    json_t *drained_by = json_object_get(list, "drained_by");
 
-    /* To lower a single counter needs no commit. */
+    json_t *committed = json_object();
     size_t i;
     json_t *item;
+    json_array_foreach(overrides, i, item) {
+        if (needs_commit(item)) {
+            (void)json_object_set(committed, field_text(item, "of"), item);
+        }
+    }
+
     json_array_foreach(json_object_get(changes, "overrides"), i, item) {
-        const bool needs_commit =
-            json_object_get(item, "counter") == NULL || field_is_true(item, "raise");
-        if (needs_commit && !list_has_change(overrides, item)) {
+        if (needs_commit(item) && !index_has_override(committed, item)) {
             json_t *copy = json_copy(item);
             (void)json_object_set(copy, "waits_for", waits_for);
             (void)json_array_append_new(overrides, copy);
@@ -98,14 +95,15 @@ static void add_uncommitted_changes(json_t *list, const json_t *status) {
 
     json_array_foreach(json_object_get(changes, "drained"), i, item) {
         const char *node = json_string_value(item);
-        if (node != NULL && !list_has_change(drained, item)) {
+        if (node != NULL && json_object_get(drained_by, node) == NULL) {
             json_t *copy = json_copy(json_object_get(json_object_get(changes, "drained_by"), node));
             (void)json_object_set(copy, "waits_for", waits_for);
             (void)json_array_append(drained, item);
-            (void)json_object_set_new(json_object_get(list, "drained_by"), node, copy);
+            (void)json_object_set_new(drained_by, node, copy);
         }
     }
 
+    json_decref(committed);
     json_decref(waits_for);
 }
 
@@ -248,7 +246,7 @@ void print_override(FILE *out, const char *before, const json_t *override) {
 
     (void)snprintf(what, sizeof what, "%s%-9s %s%s", before,
                    text_format_limit(field_number(override, "limit")).text,
-                   field_text(override, "of"), until);
+                   limit_title(field_text(override, "of")).text, until);
     print_change(out, what, override, indent);
     print_throttle_cause(out, indent, json_object_get(override, "lowered"));
 }
@@ -256,21 +254,18 @@ void print_override(FILE *out, const char *before, const json_t *override) {
 void write_mail_delayed_by_pace(FILE *out, const json_t *pace) {
     enum { FIELD, LABEL }; /* a field of "last_refused", and the words before its value */
     static const char *const parts[][2] = {
-        {[FIELD] = "domain", [LABEL] = ", the last to"},
+        {[FIELD] = "domain", [LABEL] = ", on this host the last to"},
         {[FIELD] = "sender", [LABEL] = ", sender"},
         {[FIELD] = "binding", [LABEL] = ", binding"},
         {[FIELD] = "address", [LABEL] = ", address"},
     };
 
-    const long long streams = field_number(pace, "streams");
-    if (streams == 0) {
+    if (field_number(pace, "streams") == 0) {
         fputs("that holds no mail on this host, until the receiver refuses some here", out);
         return;
     }
 
-    fprintf(out, "that holds only refused senders and domains: %lld stream%s on this host", streams,
-            streams == 1 ? "" : "s");
-
+    fputs("that holds only refused senders and domains", out);
     for (size_t i = 0; i < ARRAY_SIZE(parts); i++) {
         const char *name = field_text(json_object_get(pace, "last_refused"), parts[i][FIELD]);
         if (*name != '\0') {
@@ -281,15 +276,18 @@ void write_mail_delayed_by_pace(FILE *out, const json_t *pace) {
 
 static void print_pace(const char *before, const json_t *pace) {
     char text[DESCRIBE_CAUSE_TEXT];
-    const char *name = field_text(pace, "name");
-    const char *suffix = strrchr(name, ',');
     const int64_t until = json_integer_value(json_object_get(pace, "paused_until"));
     describe_pace((unsigned)field_number(pace, "per_minute"), until, text_day_and_time(until).text,
                   field_text(pace, "reply"), text);
 
-    /* Print the name without its last part, which follows a comma. */
-    const int name_length = suffix != NULL ? (int)(suffix - name) : 0;
-    print_line(stdout, "%space      %.*s: %s", before, name_length, name, text);
+    /* Leave out the last part of the name, which is ",pace". */
+    char name[SLOTSHARE_COUNTER_MAX + 1];
+    (void)snprintf(name, sizeof name, "%s", field_text(pace, "name"));
+    char *suffix = strrchr(name, ',');
+    if (suffix != NULL) {
+        *suffix = '\0';
+    }
+    print_line(stdout, "%space      %s: %s", before, limit_title(name).text, text);
 
     printf("%s          ", before);
     write_mail_delayed_by_pace(stdout, pace);

@@ -13,10 +13,12 @@
 #include "tools/slotshare/problems.h"
 
 #include <poll.h>
+#include <string.h>
 #include <time.h>
 #include <unistd.h>
 
 #include "base/macros.h"
+#include "conf/base/limit_title.h"
 #include "shm/monitor/bypass/detect_bypass.h"
 #include "shm/monitor/health/clock_jump.h"
 #include "shm/monitor/health/server_probe.h"
@@ -179,6 +181,26 @@ void problems_collect(const struct bridge_client *client, struct snapshot *snaps
     adapter_problems_add(lacks_segment, out);
     if (has_segment && client->is_single_host && snapshot->status_file == NULL) {
         add_override_notes(snapshot->handle, out);
+    }
+}
+
+void problems_use_titles(struct problem_list *problems) {
+    for (struct problem *row = problems->row; row < problems->row + problems->count; row++) {
+        const struct problem old = *row;
+        const char *counter = strstr(old.what, old.about);
+        const bool is_of_limit = old.mail == PROBLEM_MAIL_OF_LIMIT ||
+                                 problem_is_of_receiver(&old) ||
+                                 strcmp(old.kind, PROBLEM_QUOTA_LOW) == 0;
+        if (!is_of_limit || counter == NULL) {
+            continue;
+        }
+
+        const int length =
+            snprintf(row->what, sizeof row->what, "%.*s%s%s", (int)(counter - old.what), old.what,
+                     limit_title(old.about).text, counter + strlen(old.about));
+        if (length >= (int)sizeof row->what) {
+            *row = old;
+        }
     }
 }
 

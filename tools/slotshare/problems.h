@@ -31,3 +31,7 @@ void problems_collect(const struct bridge_client *client, struct snapshot *snaps
  */
 void problems_collect_quickly(const struct bridge_client *client, const struct conf *conf,
                               json_t *status, bool is_bridge_silent, struct problem_list *out);
+
+/** Show each problem's counter by its title (conf/base/limit_title.h). The bridges keep its name in
+ * `what`, because that is a label of a metric, and `shmstat` lists counters by name. */
+void problems_use_titles(struct problem_list *problems);

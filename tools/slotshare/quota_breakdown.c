@@ -13,6 +13,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "conf/base/limit_title.h"
 #include "shm/monitor/suggested_command.h"
 #include "tools/slotshare/bridge_client.h"
 #include "tools/slotshare/commands.h"
@@ -148,8 +149,8 @@ static void print_quota(const json_t *quota) {
         return;
     }
 
-    fprintf(out, "quota        %s, with a limit of %" PRId64, field_text(quota, "counter"),
-            field_number(quota, "limit"));
+    fprintf(out, "quota        %s, with a limit of %" PRId64,
+            limit_title(field_text(quota, "counter")).text, field_number(quota, "limit"));
     quota_write_breakdown(out, quota);
     quota_write_command_suggestion(out, quota, ' ');
 

@@ -22,6 +22,7 @@
 #include "bridge/daemon/base/members.h"
 #include "bridge/daemon/config/pending.h"
 #include "conf/backoff/policy.h"
+#include "conf/base/limit_title.h"
 #include "conf/overrides/pause.h"
 #include "shm/monitor/bridge_reply.h"
 #include "shm/monitor/pauses.h"
@@ -463,7 +464,9 @@ static json_t *describe_audit_entry(const json_t *entry) {
                                                  {"add", "added to the members"},
                                                  {"remove", "removed from the members"},
                                                  {"clear", "override cleared"}};
-    const char *subject = field_text(entry, "of");
+    const struct limit_title title = limit_title(field_text(entry, "of"));
+    const bool is_of_counter = json_object_get(entry, "counter") != NULL;
+    const char *subject = is_of_counter ? title.text : field_text(entry, "of");
     const bool has_from = json_object_get(entry, "from") != NULL;
     const bool has_to = json_object_get(entry, "to") != NULL;
 

@@ -125,7 +125,8 @@ void admin_answer_senders(struct daemon *daemon, const json_t *request, json_t *
     struct search search = {.control = daemon->control,
                             .rules = control_rules(daemon->control),
                             .ranking.query = sender_query_read(request)};
-    if (daemon->conf->clustered) { /* a single host has no usage table */
+    const bool searches = search.ranking.query.find != NULL || search.ranking.query.names > 0;
+    if (searches && daemon->conf->clustered) { /* a single host has no usage table */
         usage_visit_cluster_sums(daemon->totals, (struct usage_table_range){0, USAGE_COUNTERS_MAX},
                                  rank_counter, &search);
     }

@@ -13,6 +13,7 @@
 #include <time.h>
 
 #include "bridge/daemon/audit/write_internal.h"
+#include "conf/base/limit_title.h"
 #include "conf/base/parser.h"
 #include "shm/monitor/bridge_reply.h"
 
@@ -79,9 +80,10 @@ void daemon_audit_stated_usage(struct daemon *daemon, const struct ruleset_match
     }
 
     const struct counter_text name = control_as_written(daemon->control, quota->counter);
-    json_t *fields = json_pack("{s:o, s:o, s:I}", "counter", text_to_json_string(name.text), "what",
-                               json_sprintf("%s stated as %d used", name.text, used), "until",
-                               (json_int_t)time(NULL) + quota->seconds);
+    json_t *fields =
+        json_pack("{s:o, s:o, s:I}", "counter", text_to_json_string(name.text), "what",
+                  json_sprintf("%s stated as %d used", limit_title(name.text).text, used), "until",
+                  (json_int_t)time(NULL) + quota->seconds);
     daemon_audit_set_author(fields, note);
     daemon_audit_append_unstamped_entry(daemon, "quota", name.text, fields);
 }

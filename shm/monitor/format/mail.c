@@ -293,19 +293,19 @@ static void print_uncounted_hosts(FILE *out, const json_t *hosts) {
               /* later_indent = */ 0);
 }
 
-bool mail_table_has_reported_rows(const json_t *table) {
-    return has_number(json_array_get(json_object_get(table, "limits"), 0), "sent_per_minute");
-}
-
 void mail_table_print(FILE *out, const json_t *table) {
     json_t *rows = select_rows(table);
     const json_t *uncounted = json_object_get(table, "uncounted_on");
     const int64_t untried = field_number(table, "untried");
     const bool tried_only = field_is_true(table, "tried_only");
 
+    /* A warning is about mail that waits, but is in no row. */
+    const bool has_all_mail = json_array_size(uncounted) == 0 && untried == 0 && !tried_only &&
+                              json_object_get(table, "warnings") == NULL;
+
     if (json_array_size(rows) > 0) {
         print_rows(out, rows, tried_only);
-    } else if (json_array_size(uncounted) == 0 && untried == 0 && !tried_only) {
+    } else if (has_all_mail) {
         fputs("No mail waits for a limit.\n", out);
     }
 

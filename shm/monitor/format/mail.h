@@ -7,9 +7,6 @@
 
 #include "shm/monitor/format/prometheus.h"
 
-/** Does it have a row that a host has reported? */
-bool mail_table_has_reported_rows(const json_t *table);
-
 /** Print the table, and below it what it does not count. */
 void mail_table_print(FILE *out, const json_t *table);
 

@@ -90,7 +90,8 @@ static void print_word_wrapped(FILE *out, const char *label, const struct proble
     }
 }
 
-void tables_print_problem_list(FILE *out, const struct problem_list *problems) {
+/* @param is_aligned  outside a terminal, align the labels with those of a summary */
+static void print_problems(FILE *out, const struct problem_list *problems, bool is_aligned) {
     static const char *const labels[] = {
         [PROBLEM_NOTE] = "note", [PROBLEM_WARNING] = "WARNING", [PROBLEM_CRITICAL] = "CRITICAL"};
     const int columns = text_terminal_width(out);
@@ -101,9 +102,14 @@ void tables_print_problem_list(FILE *out, const struct problem_list *problems) {
         if (columns > 0) {
             print_word_wrapped(out, labels[problems->row[i].level], &problems->row[i], columns);
         } else {
-            fprintf(out, "%-12s %s\n", labels[problems->row[i].level], text);
+            fprintf(out, is_aligned ? "%-12s %s\n" : "%s: %s\n", labels[problems->row[i].level],
+                    text);
         }
     }
+}
+
+void tables_print_problem_list(FILE *out, const struct problem_list *problems) {
+    print_problems(out, problems, /* is_aligned = */ false);
 }
 
 bool tables_show_nodes(FILE *out, const struct snapshot *snapshot) {
@@ -152,7 +158,7 @@ bool tables_show(FILE *out, const struct snapshot *snapshot, unsigned views,
     struct problem_list problems;
 
     problems_detect(snapshot, PROBLEM_WAIT_MS, &problems);
-    tables_print_problem_list(out, &problems);
+    print_problems(out, &problems, /* is_aligned = */ true);
 
     view_summary_fields(snapshot, &facts);
     for (size_t i = 0; i < facts.count; i++) {

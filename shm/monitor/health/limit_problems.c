@@ -95,14 +95,13 @@ static void write_refusal(FILE *out, const struct slotshare_segment_stat *segmen
         fprintf(out, ", and %s is drained", node);
         break;
     case SLOTSHARE_REFUSAL_NO_SESSION:
-        fprintf(out, ", and %s has no session", node);
+        fprintf(out, ", and %s is cut off from the cluster", node);
         break;
     case SLOTSHARE_REFUSAL_AFTER_START:
         fprintf(out, ", and %s does not know what was sent before its start", node);
         break;
     case SLOTSHARE_REFUSAL_SHARE:
-        fprintf(out, ", and %s uses %d of its share of %d", node, row->stat.in_use,
-                row->stat.share);
+        fprintf(out, ", and %s waits for its turn", node);
         break;
     default:
         break;

@@ -20,6 +20,8 @@ void problem_add_section_override_note(struct problem_list *out,
                             counter);
     if (override->is_raise) {
         memcpy(counter, override->counter, sizeof counter);
+    } else if (override->scope == SLOTSHARE_SCOPE_GLOBAL) {
+        (void)name_join_counter(&(struct name_parts){.option = override->option}, counter);
     }
     if (override->limit >= 0) {
         (void)snprintf(limit_text, sizeof limit_text, "%d", override->limit);

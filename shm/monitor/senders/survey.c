@@ -171,6 +171,15 @@ static void add_gap_of_bridge(struct sender_survey *survey, const char *why) {
     /* clang-format on */
 }
 
+/* @param request  takes ownership */
+static enum bridge_result ask_bridge(const struct sender_survey *survey, json_t *request,
+                                     json_t **reply, char error[PROBLEM_PART_MAX]) {
+    char path[BRIDGE_PATH_MAX];
+
+    bridge_socket_path(path, survey->reader.name, survey->reader.directory);
+    return bridge_ask(path, request, BRIDGE_TIMEOUT_MS, reply, error, PROBLEM_PART_MAX);
+}
+
 void sender_survey_ask_bridge(struct sender_survey *survey, json_t *further) {
     json_t *counters = json_array();
     (void)json_array_extend(counters, further);
@@ -181,12 +190,9 @@ void sender_survey_ask_bridge(struct sender_survey *survey, json_t *further) {
     json_t *request = json_pack("{s:s, s:o}", "command", "senders", "counters", counters);
     (void)json_object_update(request, survey->query);
 
-    char path[BRIDGE_PATH_MAX];
     char error[PROBLEM_PART_MAX];
     json_t *reply = NULL;
-    bridge_socket_path(path, survey->reader.name, survey->reader.directory);
-    const enum bridge_result result =
-        bridge_ask(path, request, BRIDGE_TIMEOUT_MS, &reply, error, sizeof error);
+    const enum bridge_result result = ask_bridge(survey, request, &reply, error);
 
     /* The segment of a single host has all usage, so that needs no bridge. */
     if (result == BRIDGE_ANSWERED) {
@@ -197,6 +203,17 @@ void sender_survey_ask_bridge(struct sender_survey *survey, json_t *further) {
         const char *refusal =
             json_string_value(json_array_get(json_object_get(reply, "errors"), 0));
         add_gap_of_bridge(survey, result == BRIDGE_SILENT ? error : refusal != NULL ? refusal : "");
+    }
+    json_decref(reply);
+}
+
+void sender_survey_add_counters(struct sender_survey *survey, json_t *counters) {
+    json_t *request = json_pack("{s:s, s:O}", "command", "senders", "counters", counters);
+    char ignored[PROBLEM_PART_MAX];
+    json_t *reply = NULL;
+
+    if (ask_bridge(survey, request, &reply, ignored) == BRIDGE_ANSWERED) {
+        (void)json_object_update(survey->counters, json_object_get(reply, "counters"));
     }
     json_decref(reply);
 }

@@ -32,6 +32,10 @@ bool sender_survey_begin(struct sender_survey *survey, const struct sender_sourc
  * ones, which are an array of names or NULL. */
 void sender_survey_ask_bridge(struct sender_survey *survey, json_t *further);
 
+/** After the bridge has answered, get the usage of an array of further counters. They are not
+ * ranked. One that the bridge leaves out has this host's usage, which is shown as incomplete. */
+void sender_survey_add_counters(struct sender_survey *survey, json_t *counters);
+
 void sender_survey_end(struct sender_survey *survey);
 
 /** Return whether a [limit] depends on the sender, and is neither unlimited nor a pause. */

@@ -106,61 +106,6 @@ static json_t *answer_json(const struct sender_survey *survey, json_t *senders) 
                      survey->ranking.count > SENDERS_LISTED, "gaps", survey->gaps);
 }
 
-/* ---- the list ---- */
-
-/* A stored name has '_' for each unusual byte. A long one is cut and gets a hash, so only the whole
- * name finds that by its end. */
-static json_t *query_of_search(const char *find) {
-    char part[SLOTSHARE_SENDER_MAX + 1] = "";
-    struct typed_name typed;
-
-    for (size_t i = 0; find[i] != '\0' && i < SLOTSHARE_SENDER_MAX; i++) {
-        char stored[SLOTSHARE_SENDER_MAX + 1];
-        sender_normalize((char[]){find[i], '\0'}, stored);
-        part[i] = (char)(find[i] == '*' ? '*' : *stored);
-    }
-
-    if (*find == '\0' || !typed_name_read_sender(find, &typed)) {
-        return json_pack("{s:s}", "find", part);
-    }
-    return json_pack("{s:s, s:[s, s]}", "find", part, "senders", typed.login, typed.other);
-}
-
-static void add_pauses(const struct sender_survey *survey, const char *sender, bool is_envelope,
-                       json_t *pauses);
-
-static json_t *list_ranked_senders(const struct sender_survey *survey) {
-    json_t *senders = json_array();
-
-    for (size_t i = 0; i < survey->ranking.count && i < SENDERS_LISTED; i++) {
-        const struct ranked_counter *row = &survey->ranking.row[i];
-        json_t *limit = sender_limit_json(survey, row->counter);
-        if (limit != NULL) {
-            json_t *sender = sender_json(row->sender, json_pack("[o]", limit));
-            json_t *pauses = json_array();
-
-            add_pauses(survey, row->sender, /* is_envelope = */ false, pauses);
-            (void)json_object_set_new(sender, "pauses", pauses);
-            (void)json_array_append_new(senders, sender);
-        }
-    }
-    return senders;
-}
-
-json_t *sender_list_json(const struct sender_source *source, const char *find, char *error,
-                         size_t size) {
-    struct sender_survey survey;
-    json_t *answer = NULL;
-
-    (void)snprintf(error, size, "out of memory");
-    if (sender_survey_begin(&survey, source, query_of_search(find), error, size)) {
-        sender_survey_ask_bridge(&survey, /* further = */ NULL);
-        answer = answer_json(&survey, list_ranked_senders(&survey));
-    }
-    sender_survey_end(&survey);
-    return answer;
-}
-
 /* ---- the candidates of a typed name ---- */
 
 static void add_candidate(struct candidates *all, const char *sender, const char *envelope) {
@@ -516,6 +461,121 @@ json_t *sender_view_json(const struct sender_source *source, const char *typed_n
             describe_candidate(&survey, &all.each[i]);
         }
         answer = answer_json(&survey, choose_candidates(&all));
+    }
+    sender_survey_end(&survey);
+    return answer;
+}
+
+/* ---- the list ---- */
+
+/* A stored name has '_' for each unusual byte. A long one is cut and gets a hash, so only the whole
+ * name finds that by its end. */
+static json_t *query_of_search(const char *find) {
+    char part[SLOTSHARE_SENDER_MAX + 1] = "";
+    struct typed_name typed;
+
+    for (size_t i = 0; find[i] != '\0' && i < SLOTSHARE_SENDER_MAX; i++) {
+        char stored[SLOTSHARE_SENDER_MAX + 1];
+        sender_normalize((char[]){find[i], '\0'}, stored);
+        part[i] = (char)(find[i] == '*' ? '*' : *stored);
+    }
+
+    if (*find == '\0' || !typed_name_read_sender(find, &typed)) {
+        return json_pack("{s:s}", "find", part);
+    }
+    return json_pack("{s:s, s:[s, s]}", "find", part, "senders", typed.login, typed.other);
+}
+
+/* Return a new array of the counters that a ranked sender has, whatever its receivers. */
+static json_t *name_counters_of_ranked(const struct sender_survey *survey, size_t rank) {
+    struct candidates one = {.count = 0};
+
+    add_candidate(&one, survey->ranking.row[rank].sender, /* envelope = */ "");
+    return name_counters_of_candidates(survey->conf, &one);
+}
+
+/* The bridge has told only of each sender's most used counter, so ask again if there are others. */
+static void ask_bridge_for_other_counters(struct sender_survey *survey) {
+    json_t *counters = json_array();
+
+    for (size_t rank = 0; rank < survey->ranking.count; rank++) {
+        json_t *of_sender = name_counters_of_ranked(survey, rank);
+        size_t i;
+        json_t *counter;
+        json_array_foreach(of_sender, i, counter) {
+            if (json_object_get(survey->counters, json_string_value(counter)) == NULL) {
+                (void)json_array_append(counters, counter);
+            }
+        }
+        json_decref(of_sender);
+    }
+
+    if (survey->counters != NULL && json_array_size(counters) > 0) {
+        sender_survey_add_counters(survey, counters);
+    }
+    json_decref(counters);
+}
+
+/* Return whether a list shows `limit` instead of `shown`. A limit that the sender has not used, or
+ * uses with others, says nothing about that sender until it is full. */
+static bool is_tighter(const json_t *limit, const json_t *shown) {
+    const int64_t left = field_number(limit, "left");
+    const bool is_telling =
+        left == 0 || (field_number(limit, "used") > 0 && !field_is_true(limit, "shared"));
+
+    if (limit == NULL || !is_telling || field_is_true(limit, "observed")) {
+        return false;
+    }
+    return field_is_true(shown, "observed") || left < field_number(shown, "left");
+}
+
+/* Describe the limit of which a ranked sender has least left. NULL: its limit is gone */
+static json_t *tightest_limit_json(const struct sender_survey *survey, size_t rank) {
+    json_t *tightest = sender_limit_json(survey, survey->ranking.row[rank].counter);
+    json_t *counters = name_counters_of_ranked(survey, rank);
+    size_t i;
+    const json_t *counter;
+
+    json_array_foreach(counters, i, counter) {
+        json_t *limit = sender_limit_json(survey, json_string_value(counter));
+        if (is_tighter(limit, tightest)) {
+            json_decref(tightest);
+            tightest = json_incref(limit);
+        }
+        json_decref(limit);
+    }
+    json_decref(counters);
+    return tightest;
+}
+
+static json_t *list_ranked_senders(const struct sender_survey *survey) {
+    json_t *senders = json_array();
+
+    for (size_t i = 0; i < survey->ranking.count && i < SENDERS_LISTED; i++) {
+        json_t *limit = tightest_limit_json(survey, i);
+        if (limit != NULL) {
+            const char *name = survey->ranking.row[i].sender;
+            json_t *sender = sender_json(name, json_pack("[o]", limit));
+            json_t *pauses = json_array();
+
+            add_pauses(survey, name, /* is_envelope = */ false, pauses);
+            (void)json_object_set_new(sender, "pauses", pauses);
+            (void)json_array_append_new(senders, sender);
+        }
+    }
+    return senders;
+}
+
+json_t *sender_list_json(const struct sender_source *source, const char *find, char *error,
+                         size_t size) {
+    struct sender_survey survey;
+    json_t *answer = NULL;
+
+    (void)snprintf(error, size, "out of memory");
+    if (sender_survey_begin(&survey, source, query_of_search(find), error, size)) {
+        sender_survey_ask_bridge(&survey, /* further = */ NULL);
+        ask_bridge_for_other_counters(&survey);
+        answer = answer_json(&survey, list_ranked_senders(&survey));
     }
     sender_survey_end(&survey);
     return answer;

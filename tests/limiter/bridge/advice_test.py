@@ -536,13 +536,13 @@ class Members(Case):
         # A file that another member has replaced is outdated.
         one.write_config(cluster.config_of(one, limit(12) + limit(3, "other.example")))
         self.succeeds(one, "slotshare reload --all --wait 150")
-        poll("the advice", lambda: "copy the file of the member that has sent it" in self.succeeds(two, "slotshare status"))
+        poll("the advice", lambda: "copy the file of the member that has sent it" in self.succeeds(two, "slotshare status --verbose"))
         sent_by = "  sent by    mta1; change limits there, with: slotshare reload --all\n"
-        poll("the member", lambda: sent_by in self.succeeds(two, "slotshare status"))
+        poll("the member", lambda: sent_by in self.succeeds(two, "slotshare status --verbose"))
         edit(one, "= 12", "= 13")
         self.succeeds(one, "slotshare reload --all --wait 150")
         two.write_config(cluster.config_of(two, limit(13) + limit(3, "other.example")))
-        self.assertNotIn("outdated", self.succeeds(two, "slotshare status"))
+        self.assertNotIn("outdated", self.succeeds(two, "slotshare status --verbose"))
         self.succeeds(two, "slotshare reload --all --wait 150")
 
     def test_without_a_majority_nobody_gets_the_connections(self):
@@ -575,7 +575,7 @@ class Members(Case):
         edit(three, "= 12", "= 15")
         self.succeeds(three, "slotshare reload --wait 0", (0, 75))
         poll("the third file", lambda: "file of mta3" in self.succeeds(two, "slotshare changes"))
-        self.assertIn("sent by    mta1;", self.succeeds(two, "slotshare status"))
+        self.assertIn("sent by    mta1;", self.succeeds(two, "slotshare status --verbose"))
 
     def test_a_proposal_that_a_sent_file_displaces_is_not_in_force(self):
         cluster = self.cluster(2)

@@ -255,7 +255,7 @@ class Alone(unittest.TestCase):
         wait_for("the hours", lambda: f"\nhost:{HOST} " in self.node.ask("history")[1])
         self.assertEqual(self.node.ask("override", "set", "--host", HOST, "3", "--for", "1h")[0], 0)
         self.assertEqual(worker.take(5), 1)
-        self.assertIn("of a single host\n", self.node.ask("status")[1])
+        self.assertIn("of a single host\n", self.node.ask("status", "-v")[1])
         done = subprocess.run([SHMSTAT, "--events", "--name", self.node.segment, "--directory", self.node.directory],
                               capture_output=True, text=True, check=True)
         self.assertRegex(done.stdout, r" started +version=")

@@ -73,7 +73,7 @@ class BackOff(unittest.TestCase):
             self.assertEqual(re.findall("event=backed_off (.*?) reply", logs),
                              ["counter=host:mx.example.com from=12 to=6 seconds=3600 node=mta3"])
             why = rf"was 12; at [\w ]*\d\d:\d\d a receiver replied to mta3: {REPLY}"
-            for words in (("override", "list"), ("explain", *HOST), ("status",)):
+            for words in (("override", "list"), ("explain", "-v", *HOST), ("status",)):
                 wait_for(f"{words} says why", lambda words=words: re.search(why, c.ask(*words)[1]))
             found = json.loads(c.ask("override", "list", "--json")[1])["overrides"]
             self.assertEqual([(o["limit"], o["lowered"]["node"], o["lowered"]["reply"],
@@ -216,7 +216,7 @@ class BackOff(unittest.TestCase):
                 worker.give_back()
             self.fill(workers, 2)
             first.start()
-            wait_for("its list", lambda: "limit:each,host:mx.example.com until" in first.ask("override", "list")[1])
+            wait_for("its list", lambda: '[limit "each"] to mx.example.com until' in first.ask("override", "list")[1])
             self.assertEqual(second.ask("override", "clear", "--limit", "each")[0], 0)
             self.fill(workers, 48)
             wait_for("its list", lambda: first.ask("override", "list")[1] == "none\n")

@@ -65,7 +65,7 @@ class Overrides(Case):
             self.assertEqual([(o["of"], o["scope"], o["limit"]) for o in found["overrides"]],
                              [('[host "mx.example.com"]', "host", 6)])
             self.assertIn('override     6         [host "mx.example.com"] until ', b.ask("status")[1])
-            code, out, _ = b.ask("explain", *HOST)
+            code, out, _ = b.ask("explain", "-v", *HOST)
             self.assertRegex(out, r"override until \S+Z, then .*mta2\.ini:\d+")
             code, out, errors = self.override(b, "set", *HOST, "9", "--for", "3600",
                                               "--wait", "50")
@@ -241,7 +241,7 @@ class AtTheSameTime(Case):
                                   "90m", "--wait", "50"))
                 for code, out, errors in self.at_once(*calls):
                     self.assertEqual((code, errors), (0, ""), out)
-                    self.assertIn("committed: epoch ", out)
+                    self.assertIn("committed on all hosts", out)
                 self.assertEqual(self.in_force(cluster.nodes), expected)
             # Clear some overrides, and set others, at the same time.
             calls = [(node, "override", "clear", "--host", f"mx0-{i}.example.net", "--wait", "50")
@@ -339,11 +339,11 @@ class Drained(Case):
             self.assertEqual(code, WAITS, out)
             self.assertIn("mta3 becomes a drained member", out)
             self.assertEqual(errors, "") # two of three would be a majority
-            wait_for("its slots in the status", lambda: "domain:example.com, 2 in use here" in
+            wait_for("its slots in the status", lambda: "domain example.com, 2 in use here" in
                      victim.ask("status")[1])
             self.assertFalse(workers[2].take())
             self.assertFalse(free.take())
-            self.assertRegex(victim.ask("explain", *HOST)[1], "because +this host is drained")
+            self.assertRegex(victim.ask("explain", "-v", *HOST)[1], "because +this host is drained")
             self.assertEqual(victim.status()["epoch"], 1)
             ended = workers[2].shed()[0] + free.shed()[0]
             self.assertGreaterEqual(ended, 3)
@@ -423,9 +423,9 @@ class HostDown(Case):
                              r"^3 .* left, by \S+\n +not yet confirmed by .*" + victim.name)
             for worker in live:  # with the overrides of trouble, on a node that was refused lately
                 wait_for("the override in the status", lambda w=worker: not w.take() and re.search(
-                    rf"(?m)^.*host:mx.example.com: .*, override until .*, not yet confirmed by {victim.name};",
+                    rf"(?m)^.*host mx.example.com: .*, override until .*, not yet confirmed by {victim.name};",
                     w.node.ask("status")[1]))
-            self.assertRegex(a.ask("explain", *HOST)[1],
+            self.assertRegex(a.ask("explain", "-v", *HOST)[1],
                              r"\noverride +3 .* until .* left, by \S+\n +not yet confirmed by .*" + victim.name)
             self.assertRegex(a.ask("explain", *HOST)[1].partition("\n")[0],
                              r"lowered from 12 to 3 by \S+ until .* not yet confirmed by .*" + victim.name)

@@ -259,8 +259,8 @@ class SingleHost(Site):
 
         for counter in "limit:formerrelay,messages", "limit:formerplan,sender:bob,messages":
             status, _, errors = self.first.ask("quota", "set-used", counter, "0")
-            self.assertEqual((status, "no quota has this counter" in errors), (78, True), errors)
-        self.assertIn("limit:newrelay,messages: 8 of 9 used", self.type("quota", "set-used", "limit:newrelay,messages", "8"))
+            self.assertEqual((status, "no quota has this name" in errors), (78, True), errors)
+        self.assertIn('[limit "newrelay"] for messages: 8 of 9 used', self.type("quota", "set-used", "limit:newrelay,messages", "8"))
         self.assert_rest(1, sender="eve")
 
 

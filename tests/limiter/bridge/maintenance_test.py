@@ -129,7 +129,7 @@ class Maintenance(unittest.TestCase):
             self.assertEqual([finish(send(node, 10)) for node in (first, other)], [(0, "")] * 2)
             for node in first, other:
                 set_day(node, 6)
-            wait_for("the end", lambda: "set at           closed until" in first.ask("explain", "--host", HOST)[1])
+            wait_for("the end", lambda: "set at           closed until" in first.ask("explain", "-v", "--host", HOST)[1])
             self.assertEqual(finish(send(first, 1, 0.5))[0], FULL)
             self.assertEqual(first.status()["epoch"], 1)
 

@@ -128,7 +128,7 @@ class Night(unittest.TestCase):
         for node in (mta2, mta3):
             self.answers(node, r"^\S+: .*mail (WAITS|waits since).*1 is kept for mta5, which is down",
                          *shlex.split(waits["command"])[1:3])
-        self.answers(mta3, "mta4 runs, but this host does not hear it", "explain", "--host", FULL)
+        self.answers(mta3, "mta4 runs, but this host does not hear it", "explain", "-v", "--host", FULL)
         self.answers(mta2, rf"^webmail: mail WAITS for another limit.*: slotshare explain host:{FULL} --name mta2 ", "explain", "webmail")
         self.answers(mta2, rf"^{FULL}: mail WAITS", "explain", FULL, "--server", self.nowhere.removeprefix("tcp://"))
 

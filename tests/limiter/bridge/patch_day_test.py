@@ -64,7 +64,7 @@ class Steps(unittest.TestCase):
 
     def shows(self, node, pattern):
         """Both `explain` and `status` say this."""
-        for command in ("explain", "--host", HOST), ("status",):
+        for command in ("explain", "--host", HOST), ("status", "--verbose"):
             wait_for(pattern, lambda command=command: re.search(pattern, " ".join(node.ask(*command)[1].split())))
 
     def remove_dead(self, node, dead):

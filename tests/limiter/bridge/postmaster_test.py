@@ -186,7 +186,7 @@ class Notices(Case):
             mail = self.one_mail()
             self.assertEqual([mail[name] for name in ("X-Arguments", "To", "Auto-Submitted")],
                              ["-i -- postmaster@example.org", "postmaster@example.org", "auto-generated"])
-            self.assertRegex(mail.get_content(), r"\nWARNING +Postfix reaches no receiver since .*; no mail leaves; check DNS")
+            self.assertRegex(mail.get_content(), r"\nWARNING: Postfix reaches no receiver since .*; no mail leaves; check DNS")
             self.end_service(self.node)
             self.serve(self.node)
             self.no_mail()
@@ -299,7 +299,7 @@ class InACluster(Case):
         self.end_service(first)
         mail = self.one_mail()
         self.assertRegex(mail["Subject"], "^slotshare on mta2: WARNING: mta1: slotshare notify does not run$")
-        self.assertRegex(mail.get_content(), "Unchanged:\\s+note +PAUSED: --from login:eve")
+        self.assertRegex(mail.get_content(), "Unchanged:\\s+note: PAUSED: --from login:eve")
         self.serve(first)
         self.assertRegex(self.one_mail()["Subject"], "^slotshare on mta2: ended: mta1: slotshare notify does not run$")
 

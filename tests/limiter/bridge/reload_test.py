@@ -50,7 +50,7 @@ class Limits(Case):
             code, out, _ = a.ask("reload", "--wait", "0")
             self.assertEqual(code, WAITS)
             self.assertIn('limit of [host "mx.example.com"] 12 -> 6', out)
-            self.assertIn("host:mx.example.com, 4 in use here", out)
+            self.assertIn("host mx.example.com, 4 in use here", out)
             # A session needs only the coordinator, so mta1 may not have heard of mta3 yet.
             wait_for("mta3 is named", lambda: "mta3 (has a different configuration)" in a.ask("reload", "--wait", "0")[1])
             b.process.send_signal(signal.SIGHUP)
@@ -76,11 +76,11 @@ class Limits(Case):
             self.assertFalse(any(w.take() for w in workers)) # not raised before all agree
             code, out, _ = late.ask("reload", "--wait", "150")
             self.assertEqual(code, 0, out)
-            self.assertIn("committed: epoch 3", out)
+            self.assertIn("committed on all hosts", out)
             self.reach(cluster.nodes, 3)
             cluster.take_until(workers, 9, 9)
             code, out, _ = late.ask("reload")
-            self.assertEqual((code, out), (0, f"{late.config}: in force already: epoch 3\n"))
+            self.assertEqual((code, out), (0, f"{late.config}: in force already on all hosts\n"))
 
     def test_raise_lowers_no_share(self):
         """A node that has the whole limit keeps it until all have the file, and gets the rest."""
@@ -150,7 +150,7 @@ class Limits(Case):
             self.write([a], None)
             code, out, _ = a.ask("reload")
             self.assertEqual(code, 0)
-            self.assertIn("withdrawn: epoch 1", out)
+            self.assertIn("withdrawn on all hosts", out)
             cluster.wait_sessions(workers)
             cluster.take_until(workers, 12, 12)
             self.assertEqual(a.committed(), [])
@@ -226,7 +226,7 @@ class Limits(Case):
             self.reach(cluster.nodes, 2)
             self.assertEqual([w.explain().limit for w in workers], [6, 6, 6])
             for node in (b, down):
-                self.assertIn("replaced by what another member has sent", node.ask("status")[1])
+                self.assertIn("replaced by what another member has sent", node.ask("status", "-v")[1])
                 node.kill()
                 node.start()
                 self.assertNotIn("pending", node.status())
@@ -310,7 +310,7 @@ class Limits(Case):
             self.write([a], limit(4))
             a.ask("reload", "--all", "--wait", "0")
             self.reach(cluster.nodes, 2)
-            self.assertRegex(b.ask("status")[1], "outdated .* 4 -> 12")
+            self.assertRegex(b.ask("status", "-v")[1], "outdated .* 4 -> 12")
             self.write([b], limit(12) + other)
             for _ in range(2):  # also after it was loaded here
                 code, _, errors = b.ask("reload", "--all")
@@ -592,9 +592,9 @@ class NewNodes(Case):
                 node.start(found=False, says="event=waiting")
             wait_for("why they wait", lambda: a.says("mta3 (has a different configuration)"))
             self.assertIn("mta3 (has a different configuration)", self.open_segment(a))
-            status = b.ask("status")[1]
+            status = b.ask("status", "-v")[1]
             self.assertIn("nothing yet: a new host", status)
-            self.assertRegex(status, "^CRITICAL .*this new host has no limits yet since .*; it waits for ")
+            self.assertRegex(status, "(?m)^CRITICAL: .*this new host has no limits yet since .*; it waits for ")
             self.assertEqual(b.ask("status", "--check")[0], 2)
             c.kill()
             self.assertNotIn("there is no such segment yet", self.open_segment(c))

@@ -107,7 +107,7 @@ class See(unittest.TestCase):
             def explained():
                 workers[1].take()
                 workers[2].take()
-                status, out, errors = mta3.ask("explain", "--host", "mx.example.com")
+                status, out, errors = mta3.ask("explain", "-v", "--host", "mx.example.com")
                 self.assertEqual((status, errors), (0, ""))
                 return (re.search(r"\nmta1 +2 +\d +\d +\S+s +connected .*\nmta2 +0 ", out) and
                         re.search(r"\n(waiting for)? +3 hosts want slots and there are 2: ", out))
@@ -162,7 +162,7 @@ class See(unittest.TestCase):
             # Without a majority, there is no coordinator.
             mta2.kill()
             def alone():
-                out = mta1.ask("explain", "--host", "mx.example.com")[1]
+                out = mta1.ask("explain", "-v", "--host", "mx.example.com")[1]
                 return (" mta1 has no session: it keeps to its reserve until " in out and
                         " there is no coordinator: shares do not change until " in out)
             wait_for("a node on its own", alone)

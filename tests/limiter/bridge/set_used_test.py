@@ -11,6 +11,7 @@ from patch_day_test import OTHER_HOST, OTHER_QUOTA, QUOTA, Steps, breakdown, pro
 from quota_test import FULL, HOST, finish, in_use, send
 
 COUNTER = f"host:{HOST},recipients"
+TITLE = f"host {HOST} for recipients"
 OFFER = f"if you know how much is used: slotshare quota set-used {COUNTER} NUMBER"
 EACH = '[limit "each"]\ncount_per = sender\nrecipient_rate = 200/1d\n'
 
@@ -47,7 +48,7 @@ class Stating(Steps):
 
         def is_stated():
             answer = node.ask("quota", "set-used", COUNTER, str(used), "--reason", "dashboard")
-            return (answer[:2] == (0, f"{COUNTER}: {used} of 600 used\n")
+            return (answer[:2] == (0, f"{TITLE}: {used} of 600 used\n")
                     and all(each.ended() or total(each) == used for each in node.cluster.nodes))
         wait_for("the statement", is_stated)
 
@@ -99,7 +100,7 @@ class SingleHost(Stating):
         self.sends_the_rest(node, 60)
         change = json.loads(node.ask("changes", "--json")[1])["changes"][0]
         self.assertEqual([change[field] for field in ("kind", "what", "reason", "state")],
-                         ["quota", f"{COUNTER} stated as 500 used", "dashboard", "in force"])
+                         ["quota", f"{TITLE} stated as 500 used", "dashboard", "in force"])
 
     def test_a_second_boot_does_not_forget_that_the_file_was_lost(self):
         node = self.host()
@@ -164,7 +165,7 @@ class Members(Stating):
                 self.is_refused(node, 1)
             self.state(busy, 580)
             self.sends_the_rest(last, 20)
-            wait_for("the audit log", lambda: f"{COUNTER} stated as 580 used" in first.ask("changes")[1])
+            wait_for("the audit log", lambda: f"{TITLE} stated as 580 used" in first.ask("changes")[1])
 
     def test_a_damaged_or_missing_file_is_a_lost_state(self):
         for fault in damage, lambda node: usage_file(node).unlink():

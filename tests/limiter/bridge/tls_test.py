@@ -244,7 +244,7 @@ class Refusals(Case):
                                node.log())
             self.assertEqual(sorted(lines), sorted(strangers))
             self.assertRegex(node.log(), r'code=wrong-name certificate=nobody reason="its cert')
-            out = node.ask("status")[1]
+            out = node.ask("status", "-v")[1]
             self.assertRegex(out, r"\nrefused +connections: .*plain 3.*wrong-ca 4")
             self.undisturbed(cluster)
 
@@ -325,7 +325,7 @@ class Refusals(Case):
                     self.assertNotIn("waits to start", out + errors)
                 else:
                     self.assertEqual(code, 2)
-                    self.assertRegex(out, "^CRITICAL +slotshare-bridge waits to start; ")
+                    self.assertRegex(out, "^CRITICAL: slotshare-bridge waits to start; ")
                     self.assertRegex(errors, f"waits to start: .*{says}")
 
     def test_certificate_expires(self):
@@ -348,7 +348,7 @@ class Refusals(Case):
                 self.assertLessEqual(int(left[1]), days * 86400)
                 self.assertGreater(int(left[1]), days * 86400 - 3600)
                 soon = days < 30
-                status = node.ask("status")[1]
+                status = node.ask("status", "-v")[1]
                 self.assertIn(f"certificate  until {end:%Y-%m-%d}, {int(days)} days left\n", status)
                 for text in (status, page(port, "status.json")):
                     self.assertEqual("its CA expires in 29 days; " in text, soon, text)

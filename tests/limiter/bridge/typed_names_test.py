@@ -67,14 +67,15 @@ class Senders(Case):
         for sent, spellings in SENDERS.items():
             send(self.node, sent, 7)
             [shown] = self.json("sender", sent)["senders"]
-            name, counter = shown["sender"], shown["limits"][0]["counter"]
+            name = shown["sender"]
             for used, typed in enumerate(spellings, 10):
                 with self.subTest(typed):
                     quoted = shlex.quote(typed)
                     self.assertEqual([each["sender"] for each in self.json("sender", typed)["senders"]], [name])
                     self.assertEqual(self.search(typed)[0], [name])
 
-                    self.assertIn(f"{counter}: {used} of 200", self.type(f"quota set-used limit:Each,sender:{quoted},recipients {used}"))
+                    self.assertIn(f"for recipients of sender {name}: {used} of 200",
+                                  self.type(f"quota set-used limit:Each,sender:{quoted},recipients {used}"))
                     self.type(f"override set 500 --for 1h --sender {quoted}")
                     self.assertEqual((self.quota(sent), self.raised()), ((used, 500), [name]))
                     self.type(f"override clear --sender {quoted}")
@@ -174,7 +175,7 @@ class Receivers(Case):
             self.type("override clear --limit PARTNER --rate messages")
         self.type(f"pause --to @{UNICODE}")
         self.type(f"resume --to {ASCII}")
-        self.assertIn("limit:Partner,messages: 3 of 90", self.type("quota set-used limit:partner,messages 3"))
+        self.assertIn('[limit "Partner"] for messages: 3 of 90', self.type("quota set-used limit:partner,messages 3"))
 
 
 if __name__ == "__main__":

@@ -153,12 +153,12 @@ class InACluster(Case):
             act("bob", a, "override", "clear", *HOST)
             act("carl", a, "override", "clear", *one)
             act("dora", b, "override", "set", "1", "--host", "new.example", "--for", "1s")
-            counter = "limit:each,host:mx.example.org"
+            title = '[limit "each"] to mx.example.org'
             worker.give_back()
             self.expect(nodes, ("dora", "mta2", '[host "new.example"] set to 1', "ended"),
-                        ("carl", "mta1", f"{counter} override cleared", "in force"),
+                        ("carl", "mta1", f"{title} override cleared", "in force"),
                         ("bob", "mta1", f"{OF} override cleared", "in force"),
-                        ("anna", "mta1", f"{counter} 9 -> 2", "cleared"))
+                        ("anna", "mta1", f"{title} 9 -> 2", "cleared"))
 
 
 class OnASingleHost(Case):

@@ -137,7 +137,7 @@ class Advice(Case):
             self.assertFalse(segment.explain(domain="one.test", host="relay.test").would_admit)
             self.assertRegex(self.problems("paced")[0]["cost"], 'paused until .* after the reply "550 5.4.5')
             answer = self.type("slotshare explain --domain one.test --host relay.test")[1]
-            self.assertIn("1 stream on this host, the last to one.test", answer)
+            self.assertIn("on this host the last to one.test", answer)
             printed = re.search("mail is paused until .*To end it now [^:]*: (.*)", answer)[1]
             self.assertEqual((self.type(command or printed)[0], self.problems("paced")), (0, []))
 

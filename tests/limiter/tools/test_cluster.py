@@ -104,7 +104,7 @@ class Cluster(Case):
                                    "clustered", "session", "would_admit")},
             {"limit": 2, "share": 1, "reserve": 0, "in_use": 0, "cluster_in_use": 2,
              "clustered": True, "session": True, "would_admit": True})
-        out = self.call(SLOTSHARE, "explain", "--name", "slotshare", "--host", HOST)[1]
+        out = self.call(SLOTSHARE, "explain", "-v", "--name", "slotshare", "--host", HOST)[1]
         self.assertIn("\nin use here      0\nin the cluster   2\nsession          valid\n", out)
 
 

@@ -113,7 +113,7 @@ class FromConfig(Case):
 
     def test_text(self):
         self.config(stanzas(SCOPES[3:]))
-        status, out, errors = self.call(SLOTSHARE, "explain", "--config", self.path("test.ini"),
+        status, out, errors = self.call(SLOTSHARE, "explain", "-v", "--config", self.path("test.ini"),
                                         *NAMES)
         self.assertEqual((status, errors), (0, ""))
         self.assertRegex(out, r"\n  binding::host   not set\n")
@@ -162,7 +162,7 @@ class Several(Case):
                 [("host:mx.example,node", "max_outbound_connections", 3, 5),
                  ("limit:closed", "cluster_max_outbound_connections", 0, 8),
                  ("host:mx.example", "cluster_max_outbound_connections", 5, 4)])
-            self.assertEqual(self.call(*words)[1].count("counted as"), 3)
+            self.assertEqual(self.call(*words, "-v")[1].count("counted as"), 3)
         self.assertEqual((found["decided_by"], found["would_admit"], found["reason"]),
                          ("limit:closed", False, "the limit is 0: closed"))
 
@@ -195,7 +195,7 @@ class OnATerminal(Case):
         with reporting(self.path("slotshare"), {"name": COUNTER, "queued": 2}, tried_only=True):
             lines = self.explain()
         self.assertIn("mail WAITS", lines[0])
-        self.assertIn(f"  2 or more queued under {COUNTER}", lines)
+        self.assertIn(f"  2 or more queued under host {HOST}", lines)
 
 
 class FromSegment(Case):
@@ -243,12 +243,12 @@ class FromSegment(Case):
         self.assertEqual((found["in_use"], found["would_admit"], found["observed"]),
                          (3, True, True))
         self.assertIn("only observed (enforce = no), so nothing is refused", found["reason"])
-        out = self.call(SLOTSHARE, "explain", "--host", HOST)[1]
+        out = self.call(SLOTSHARE, "explain", "-v", "--host", HOST)[1]
         self.assertIn(f"host            2, only observed, at {self.path('test.ini')}:{LIMIT_LINE}"
                       "  <- applies\n", out)
         self.assertIn("limit            2\nenforced         no: only observed\n", out)
         self.assertIn("would be         admitted\n", out)
-        out = self.call(SLOTSHARE, "explain", "--config", self.path("test.ini"), "--host", HOST)[1]
+        out = self.call(SLOTSHARE, "explain", "-v", "--config", self.path("test.ini"), "--host", HOST)[1]
         self.assertIn("enforced         no: only observed\n", out)
         self.assertIn("1 limit (1 host), 1 of them only observed, ",
                       self.call(SLOTSHARE, "check", self.path("test.ini"))[1])
@@ -260,7 +260,7 @@ class FromSegment(Case):
         holders = [self.hold(), self.hold()]
         found = self.explain("--host", HOST)
         self.assertEqual((found["in_use"], found["would_admit"]), (2, False))
-        status, out, errors = self.call(SLOTSHARE, "explain", "--name", "slotshare", "--directory",
+        status, out, errors = self.call(SLOTSHARE, "explain", "-v", "--name", "slotshare", "--directory",
                                         self.folder, "--host", HOST,
                                         environment={"SLOTSHARE_DIR": "/nonexistent"})
         self.assertEqual((status, errors), (0, ""))
@@ -519,7 +519,7 @@ class Usage(Case):
     def test_the_segment_need_not_be_named(self):
         self.make_segment()
         for words in ([], ["--directory", self.folder]):
-            status, out, errors = self.call(SLOTSHARE, "explain", "--host", HOST, *words)
+            status, out, errors = self.call(SLOTSHARE, "explain", "-v", "--host", HOST, *words)
             self.assertEqual((status, errors), (0, ""))
             self.assertIn("\nlimit            2\n", out)
 
@@ -528,8 +528,8 @@ class Usage(Case):
         for words, message in (
                 (["--config", file, "--name", "n", "--host", "h"], BOTH),
                 (["--config", file, "--directory", "d", "--host", "h"], BOTH),
-                (["--config", file], "name a domain, an MX host, a limit or a counter"),
-                (["--config", file, "--host", ""], "name a domain, an MX host, a limit or a counter"),
+                (["--config", file], "name a domain, an MX host, a sender or a limit"),
+                (["--config", file, "--host", ""], "name a domain, an MX host, a sender or a limit"),
                 (["--config", file, "--host", "h", "x"], "takes one NAME, or --domain and --host"),
                 (["x", "y"], "takes one NAME, or --domain and --host")):
             status, out, errors = self.call(SLOTSHARE, "explain", *words)

@@ -58,7 +58,7 @@ class Mail(SendersCase):
         others = {"name": "senders", "queued": 50}, {"name": "limit:each,sender:mallory", "queued": 50}
         eventually("it has room", lambda: self.answer(*others, about=bob).startswith("bob: its limits have room on this host"))
         self.assertRegex(self.answer(*others, {"name": "limit:far", "queued": 3}, about=bob),
-                         "^bob: its mail may WAIT .* 3 queued under limit:far")
+                         "^bob: its mail may WAIT .* 3 queued under .limit .far..")
         self.assertNotIn("queued", self.answer({"name": "limit:far", "queued": 3}, about=(*bob, "--domain", "near.example")))
 
     def test_exims_mail_with_room_waits_for_a_queue_run(self):
@@ -73,7 +73,7 @@ class Mail(SendersCase):
         senders, far = {"name": "senders", "queued": 13, "stuck_s": 70}, {"name": "limit:far", "queued": 3}
         self.assertIn("mail under senders is stuck", self.answer(senders, far))
         with reporting(self.path("slotshare"), senders, far | {"stuck_s": 70}):
-            self.assertEqual(re.findall(r"under (\S+) is stuck", self.call(SLOTSHARE, "status")[1]), ["limit:far"])
+            self.assertEqual(re.findall(r"under (.*) is stuck since", self.call(SLOTSHARE, "status")[1]), ['[limit "far"]'])
 
     def test_a_sender_needs_no_prefix(self):
         self.begin(EACH + '[limit "unused"]\nsenders = from:new@a.example\nmessage_rate = 1/1\n')
@@ -84,7 +84,7 @@ class Mail(SendersCase):
         self.assertIn('[limit "unused"]', self.answer(about=("--sender", "New@a.example")))
         for row in "limit:each,sender:from:bob@a.example", "limit:pair,sender:from:eve@a.example,domain:far.example":
             about = "--sender", re.search(r"\w+@a.example", row)[0]
-            self.assertIn(f"7 queued under {row}", self.answer({"name": row, "queued": 7}, about=about))
+            self.assertRegex(self.answer({"name": row, "queued": 7}, about=about), f"7 queued under .limit .* of sender from:{about[1]}")
 
     def test_mail_of_a_second_source_address_is_of_this_host(self):
         self.begin(FAR + "count_per = address\n")
@@ -98,7 +98,7 @@ class Mail(SendersCase):
     def test_a_queue_has_the_time_of_the_table(self):
         self.begin(FAR)
         self.assertRegex(self.answer({"name": "limit:far", "queued": 60, "pace": 1}),
-                         "^far.example: mail is queued.*; 60 queued under limit:far, empty in about 1h")
+                         "^far.example: mail is queued.*; 60 queued under .limit .far.., empty in about 1h")
 
     def test_a_problem_of_the_host_comes_before_the_room(self):
         self.make_segment(FAR)
@@ -144,19 +144,20 @@ class Waiting(Case):
             return [self.call(SLOTSHARE, "explain", *options, "--server", server, domain)[1].partition("\n")[0]
                     for domain in (*hosts, "no.example")]
 
-    def check_transport(self, section, row, transport=":"):
+    def check_transport(self, section, row, title, transport=":"):
         far, near, _ = self.answers(f"{section}\nconnections = 0\n", row, ("far.example", transport))
-        self.assertRegex(far, f'^far.example: mail WAITS: .*"slow".*; 9 queued under {row}; allow more')
+        self.assertRegex(far, f'^far.example: mail WAITS: .*"slow".*; 9 queued under {re.escape(title)}; allow more')
         self.assertEqual(near, "near.example: no limit applies")
 
     def test_the_row_of_a_domain_reveals_its_transport(self):
-        self.check_transport('[limit "slow"]\nbindings = slow\ncount_per = domain', "limit:slow,domain:far.example")
+        self.check_transport('[limit "slow"]\nbindings = slow\ncount_per = domain', "limit:slow,domain:far.example",
+                             '[limit "slow"] to far.example')
 
     def test_a_row_for_all_domains_holds_only_those_of_its_transport(self):
-        self.check_transport('[limit "slow"]\nbindings = slow-*', "limit:slow", "slow-1:")
+        self.check_transport('[limit "slow"]\nbindings = slow-*', "limit:slow", '[limit "slow"]', "slow-1:")
 
     def test_a_binding_needs_no_counter_on_this_host(self):
-        self.check_transport('[binding "slow"]', "binding:slow", "slow:")
+        self.check_transport('[binding "slow"]', "binding:slow", "binding slow", "slow:")
 
     def test_a_transport_that_depends_on_the_sender_is_only_assumed(self):
         far = self.answers('[binding "slow"]\nconnections = 0\n', "binding:slow", sender_dependent_default_transport_maps="hash:/map")[0]

@@ -46,8 +46,7 @@ class MailTableTest(Case):
             table = ["LIMIT    CONNECTIONS   QUEUED   SENT/MIN   REFUSED   OLDEST   EMPTY IN",
                      "google        5 of 5    4,210        610         -    7 min      7 min"]
             self.assertEqual(lines[2:4], table)
-            self.assertEqual(self.on_terminal("--verbose"), self.call(SLOTSHARE, "status")[1].splitlines())
-            self.assertIn("\n".join(table), self.call(SLOTSHARE, "status")[1])
+            self.assertEqual(lines, self.call(SLOTSHARE, "status")[1].splitlines())
             self.assertEqual(self.status()["mail"], {"untried": 0, "uncounted_on": [], "left_out": False, "tried_only": False,
                                                      "senders": [], "senders_complete": False, "limits": [{
                 "name": "limit:google", "state": "queued", "connections": 5, "connection_limit": 5, "queued": 4210,
@@ -223,7 +222,7 @@ class MailTableTest(Case):
         self.assertEqual((entry["level"], entry["about"]), ("warning", "slotshare-socket"))
 
     def test_explain_does_not_say_that_stuck_mail_flows(self):
-        for stuck_s, answer in (0, "mail is queued"), (70, f"this host has a PROBLEM: mail under {COUNTER} is stuck"):
+        for stuck_s, answer in (0, "mail is queued"), (70, f"this host has a PROBLEM: mail under host {HOST} is stuck"):
             with self.report(GOOGLE | {"name": COUNTER, "stuck_s": stuck_s}):
                 self.assertIn(f"{HOST}: {answer}", self.call(SLOTSHARE, "explain", "--host", HOST)[1])
 
@@ -252,8 +251,8 @@ class MailTableTest(Case):
         self.call(SLOTSHARE, "reload", self.config(f'[node]\n{SIZES}[host "{HOST}"]\nrecipient_rate = 100/1\n'))
         quota = rate(100, 86400, 70, 3600, counter=f"{COUNTER},recipients", of=COUNTER, recipients=True)
         for record, answer in (({"retry_s": 0}, "its limits have room"), ({"limit": 80}, "its limits have room"),
-                               ({"needs": 50}, f"mail with several recipients WAITS: {COUNTER} has 70 of 100 used within 1d; the next"),
-                               ({"needs": 1, "reserved": 30}, f"mail WAITS: {COUNTER} has 70 of 100 used within 1d, and 30 reserved")):
+                               ({"needs": 50}, f"mail with several recipients WAITS: host {HOST} has 70 of 100 used within 1d; the next"),
+                               ({"needs": 1, "reserved": 30}, f"mail WAITS: host {HOST} has 70 of 100 used within 1d, and 30 reserved")):
             with self.report({"name": COUNTER, "queued": 1, "rates": [quota | record]}):
                 eventually(answer, lambda answer=answer: answer in self.call(SLOTSHARE, "explain", "--host", HOST)[1])
 

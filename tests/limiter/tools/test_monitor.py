@@ -63,7 +63,7 @@ class Check(Case):
         # All displays begin with it.
         self.assertRegex(self.call(SHMSTAT, "--once")[1], f"^note +{waits}.*; 1 of 1 in use; "
                                                                rf"why: slotshare explain {COUNTER}\n")
-        self.assertRegex(self.call(SLOTSHARE, "status")[1], f"^OK\nnote +{waits}")
+        self.assertRegex(self.call(SLOTSHARE, "status")[1], f"(?s)^OK.*\nnote: host {HOST}: mail waits since ")
         self.assertEqual([t["level"] for t in self.json()["trouble"]], ["note"])
         self.assertEqual(self.call(SLOTSHARE, "status", "--check")[0], OK)
         self.let_go(holder)

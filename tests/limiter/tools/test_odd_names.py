@@ -58,7 +58,7 @@ class OddNames(unittest.TestCase):
                         said = self.run_program("slotshare", "explain", f"--host={name}")[1]
                     command = re.search("slotshare override clear.*", said)
                     self.assertIsNotNone(command, said)
-                    self.assertEqual(self.run_program("bash", "-c", command[0]), (0, "in force\n"), command[0])
+                    self.assertEqual(self.run_program("bash", "-c", command[0]), (0, "cleared\n"), command[0])
                     self.assertEqual(self.limit(segment, name), 8)
 
     def test_a_reply_is_not_taken_for_a_file(self):
@@ -73,7 +73,7 @@ class OddNames(unittest.TestCase):
         self.directory = os.path.join(self.directory, "elsewhere")  # in the environment of the commands
         with segment.acquire(host="mx.a.test"):
             said = self.run_program("slotshare", "explain", "--host", "mx.a.test", *where)[1]
-        self.assertEqual(self.run_program("bash", "-c", re.search("slotshare override clear.*", said)[0]), (0, "in force\n"))
+        self.assertEqual(self.run_program("bash", "-c", re.search("slotshare override clear.*", said)[0]), (0, "cleared\n"))
         self.assertEqual(self.limit(segment, "mx.a.test"), 8)
 
     def test_the_commands_of_all_displays_name_the_segment(self):

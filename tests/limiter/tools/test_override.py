@@ -312,7 +312,7 @@ class Override(Case):
                 self.assertIn(f"{advice} --rate messages\n", errors)
                 self.done("set", *names, "3", "--for", "1h")
                 self.assertIn(f"{advice}\n", self.done("clear", *names, "--rate", "messages"))
-                self.assertEqual((self.done("clear", *names), self.done("list")), ("in force\n", "none\n"))
+                self.assertEqual((self.done("clear", *names), self.done("list")), ("cleared\n", "none\n"))
 
     def test_scopes(self):
         """Every scope; one that the file does not have; the names of the limits' own rules."""

@@ -10,6 +10,7 @@ import functools
 import http.client
 import json
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -102,9 +103,14 @@ class Stage(Trial):
         A relay that cannot be reached soon becomes a host that reaches no receiver."""
         kind = self.trouble[0]["kind"]
 
+        def wording_of(entry):
+            """The answer has the title of a counter in place of its name."""
+            parts = entry["what"].split(entry["about"]) if ":" in entry["about"] else [entry["what"]]
+            return ".+".join(map(re.escape, parts))
+
         def agrees():
             answer = self.type(f"slotshare explain {domain}")
-            return any(entry["kind"] == kind and entry["what"] in answer for entry in self.status()[1])
+            return any(entry["kind"] == kind and re.search(wording_of(entry), answer) for entry in self.status()[1])
 
         self.wait(f"explain shows the problem {kind}", agrees)
 

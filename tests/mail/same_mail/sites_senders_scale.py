@@ -131,7 +131,7 @@ def hacked_account_under_a_quota(t):
     t.until_arrived(t.send(to("one.example", 50, "alice@sender.example"), login="alice"), "later mail has arrived")
     if t.with_slotshare:
         t.until("status names the sender", lambda: queued_of_mallory() == len(flood) - 200, queued_of_mallory)
-        t.require("sender:mallory is full" in server.host.run("slotshare", "explain", "one.example"), "explain omits the sender")
+        t.require("of sender mallory is full" in server.host.run("slotshare", "explain", "one.example"), "explain omits the sender")
         server.host.run("slotshare", "override", "set", "0", "--sender", "mallory", "--for", "1d")
         server.host.run("slotshare", "postfix" if is_postfix(t) else "exim", "delete", "--sender", "mallory")
         server.host.run("slotshare", "override", "clear", "--sender", "mallory")

@@ -9,6 +9,7 @@
 #include <time.h>
 
 #include "base/time_units.h"
+#include "shm/monitor/bridge_reply.h"
 #include "tools/slotshare/bridge_client.h"
 #include "tools/slotshare/commands.h"
 
@@ -81,6 +82,18 @@ static void print_author(const json_t *change) {
     print_line(stdout, *how != '\0' ? " (%s)" : "%s", how);
 }
 
+/* For a change that ends another one, "in force" would read as if that one went on. */
+static const char *state_in_words(const json_t *change) {
+    const bool is_an_end = field_equals(change, "kind", "clear") ||
+                           field_equals(change, "kind", "pause-end") ||
+                           field_equals(change, "kind", "resume");
+
+    if (is_an_end && field_equals(change, "state", CHANGE_IN_FORCE)) {
+        return "done";
+    }
+    return field_text(change, "state");
+}
+
 static void print_change(const json_t *change) {
     const int64_t until = field_number(change, "until");
     const char *note = field_text(change, "note");
@@ -96,7 +109,7 @@ static void print_change(const json_t *change) {
     if (*why != '\0') {
         print_line(stdout, "  why: %s", why);
     }
-    print_line(stdout, "  %s%s%s", field_text(change, "state"), *note != '\0' ? ": " : "", note);
+    print_line(stdout, "  %s%s%s", state_in_words(change), *note != '\0' ? ": " : "", note);
 }
 
 static int run_changes(const struct command *self, int argc, char **argv) {

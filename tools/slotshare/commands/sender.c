@@ -132,6 +132,29 @@ static void print_limit(const json_t *limit) {
     }
 }
 
+static bool can_hold_mail(const json_t *limit) {
+    return json_is_integer(json_object_get(limit, "left")) && !field_is_true(limit, "observed");
+}
+
+/* Only the limits that have least left hold mail, or are the next to do so. */
+static void print_commands_to_raise(const json_t *limits) {
+    int64_t least_left = INT64_MAX;
+    size_t i;
+    const json_t *limit;
+
+    json_array_foreach(limits, i, limit) {
+        if (can_hold_mail(limit) && field_number(limit, "left") < least_left) {
+            least_left = field_number(limit, "left");
+        }
+    }
+    json_array_foreach(limits, i, limit) {
+        if (can_hold_mail(limit) && field_number(limit, "left") == least_left &&
+            *field_text(limit, "command") != '\0') {
+            print_command("to raise", field_text(limit, "command"));
+        }
+    }
+}
+
 static void print_sender(const json_t *sender) {
     const json_t *limits = json_object_get(sender, "limits");
     size_t i;
@@ -152,11 +175,7 @@ static void print_sender(const json_t *sender) {
     print_sentence("results", field_text(json_object_get(sender, "results"), "text"));
     print_sentence("queue", field_text(json_object_get(sender, "queue"), "text"));
     print_warning(field_text(json_object_get(sender, "queue"), "warning"));
-    json_array_foreach(limits, i, each) {
-        if (*field_text(each, "command") != '\0') {
-            print_command("to raise", field_text(each, "command"));
-        }
-    }
+    print_commands_to_raise(limits);
 }
 
 static void print_view(const json_t *answer) {
@@ -239,10 +258,11 @@ const struct command command_sender = {
     .details =
         "For NAME: each limit for senders, what all hosts have used of it, when more is free, its\n"
         "pauses, the queued mail that these hold, how many of its recipients were accepted and\n"
-        "rejected in the last hour, and the command that raises a limit. NAME is written as for\n"
-        "'slotshare pause --from'. If no mail of it counts, the senders whose name contains it\n"
-        "follow. Without NAME: the 20 senders that have used the most, each with its most used\n"
-        "limit.\n"
+        "rejected in the last hour, and the command that raises the limit with least left. NAME "
+        "is\n"
+        "written as for 'slotshare pause --from'. If no mail of it counts, the senders whose name\n"
+        "contains it follow. Without NAME: the 20 senders that have used the most, each with the\n"
+        "limit of which it has least left.\n"
         "\n"
         "Mail counts for one window of its limit, so the sender of older mail is not known. The\n"
         "usage of other hosts is about a second old. A host reports its 20,000 most used rates,\n"

@@ -4,8 +4,8 @@
  * cluster.
  *
  * The facts come from a snapshot of the segment, and from the bridge's answer to "status", which
- * is the JSON object `status` throughout this file. There are three forms of output: JSON, the
- * short form for a terminal (status_brief.c), and the long form, which this file prints.
+ * is the JSON object `status` throughout this file. status_brief.c prints the answer as text, and
+ * this file the details that --verbose adds.
  *
  * A configuration has a digest, which is a hash of the settings on which all members must agree.
  * Once it is committed, it also has an epoch, which numbers the commits. Before that, it is
@@ -17,19 +17,15 @@
 #include <string.h>
 #include <sysexits.h>
 #include <time.h>
-#include <unistd.h>
 
 #include "base/macros.h"
 #include "base/time_units.h"
 #include "conf/conf.h"
 #include "shm/monitor/bypass/detect_bypass.h"
-#include "shm/monitor/format/mail.h"
 #include "shm/monitor/format/tables.h"
 #include "shm/monitor/pauses.h"
-#include "tools/slotshare/bridge_change.h"
 #include "tools/slotshare/bridge_client.h"
 #include "tools/slotshare/commands.h"
-#include "tools/slotshare/override_list.h"
 #include "tools/slotshare/pause/relays.h"
 #include "tools/slotshare/problems.h"
 #include "tools/slotshare/quota_breakdown.h"
@@ -49,7 +45,7 @@ static const struct option_row option_rows[] = {
      "for a monitoring system: the exit status is 0 if all is well,\n"
      "1 after a warning, 2 if something is critical, 3 if unknown"},
     {'v', OPTION_FLAG, "verbose", NULL, AT(verbose), 0, 0,
-     "also on a terminal, print epochs, digests, the session and each member"},
+     "print all overrides, and epochs, digests, the session and each member"},
     OPTION_ROW_HELP,
 };
 
@@ -65,14 +61,12 @@ static void print_uncommitted_config(const json_t *status) {
         return;
     }
 
-    printf("pending      digest %.*s, ", DIGEST_DIGITS, field_text(pending, "digest"));
+    printf("next         digest %.*s, ", DIGEST_DIGITS, field_text(pending, "digest"));
     if (field_number(pending, "promised") != 0) {
         printf("promised as epoch %" PRId64 "\n", field_number(pending, "promised"));
     } else {
         puts("proposed");
     }
-    print_wrapped(LABEL_WIDTH, "  changes    %s", field_text(pending, "changes"));
-    print_what_change_waits_for(pending);
 }
 
 /* Print when the certificates expire. `end` is in seconds since 1970, or 0 without TLS. */
@@ -143,22 +137,6 @@ static void print_committed_config(const json_t *status) {
     }
 }
 
-static const char *remedy_for_foreign_config(const json_t *foreign) {
-    if (field_is_true(foreign, "same_file")) {
-        return "this host was removed meanwhile. End its workers and bridge, remove the "
-               "segment and its files in state, and start the bridge";
-    }
-    return "copy their file, except [node], and reload";
-}
-
-/* Print a configuration that the other members have committed without this one. */
-static void print_foreign_config(const json_t *foreign) {
-    print_wrapped(LABEL_WIDTH,
-                  "unknown here epoch %" PRId64 ", digest %.*s was committed by others: %s",
-                  field_number(foreign, "epoch"), DIGEST_DIGITS, field_text(foreign, "digest"),
-                  remedy_for_foreign_config(foreign));
-}
-
 static void print_coordinator_and_session(const json_t *status, const char *coordinator) {
     print_line(stdout, "coordinator  %s%s", *coordinator != '\0' ? coordinator : "none",
                field_is_true(status, "minority") ? ", WITHOUT A MAJORITY (take_over_after)" : "");
@@ -178,18 +156,17 @@ static void print_node_summary(const json_t *status) {
     print_committed_config(status);
     print_uncommitted_config(status);
     if (foreign != NULL) {
-        print_foreign_config(foreign);
+        printf("unknown here epoch %" PRId64 ", digest %.*s was committed by others\n",
+               field_number(foreign, "epoch"), DIGEST_DIGITS, field_text(foreign, "digest"));
     }
     if (field_is_true(status, "file_later")) {
         puts("later        the file has changed since, and is loaded after the commit");
     }
-    (void)print_changes("override     ", json_object_get(status, "changes"));
 
     print_coordinator_and_session(status, coordinator);
     print_certificate_expiry(field_number(status, "certificates_end"));
     print_refused_connections(json_object_get(status, "refused"));
     print_bypass_status(status);
-    quota_print_list(json_object_get(status, "quotas"));
     putchar('\n');
 }
 
@@ -250,24 +227,42 @@ static int monitoring_exit_status(const struct problem_list *problems, bool is_k
     return is_known ? (int)problem_worst_level(problems) : EXIT_UNKNOWN;
 }
 
-/* A configuration that only the other members know needs the long form, which has the digests. */
-static bool wants_brief_status(const struct settings *settings, const json_t *status) {
-    return isatty(STDOUT_FILENO) && !settings->verbose &&
-           json_object_get(status, "foreign") == NULL;
+/* Keep the first few pauses of senders, and all others. Return how many were removed. */
+static size_t shorten_pauses(json_t *pauses) {
+    enum { SENDERS_SHOWN = 10 };
+    size_t senders = 0;
+    size_t i = 0;
+
+    while (i < json_array_size(pauses)) {
+        const char *counter = field_text(json_array_get(pauses, i), "counter");
+        const bool is_of_sender = pause_name_of_counter(counter).kind == PAUSE_FROM;
+        senders += is_of_sender;
+        if (is_of_sender && senders > SENDERS_SHOWN) {
+            (void)json_array_remove(pauses, i);
+        } else {
+            i++;
+        }
+    }
+    return senders > SENDERS_SHOWN ? senders - SENDERS_SHOWN : 0;
 }
 
 /* Print the mail that an operator has stopped, and remove the notes of the pauses.
  * @return false: there is none */
-static bool print_stopped_mail(const struct bridge_client *client, FILE *out,
+static bool print_stopped_mail(const struct settings *settings, FILE *out,
                                struct problem_list *problems) {
+    const struct bridge_client *client = &settings->client;
     struct stops stops;
     while (problem_list_find(problems, PROBLEM_PAUSE, NULL, NULL) != NULL) {
         problem_remove(problems, problem_list_find(problems, PROBLEM_PAUSE, NULL, NULL));
     }
 
     stops_read(client, &stops);
+    const size_t left_out = settings->verbose ? 0 : shorten_pauses(stops.pauses);
     relays_set_gaps_of_pauses(client, stops.pauses);
     const bool has_pauses = stops_print_pauses(client, out, stops.pauses);
+    if (left_out > 0) {
+        fprintf(out, "  %zu more senders are paused. To see them, add --verbose.\n", left_out);
+    }
     const bool has_stops = stops_print_summary(out, &stops);
     stops_free(&stops);
     return has_pauses || has_stops;
@@ -285,43 +280,26 @@ static void reword_notes_of_pauses(struct problem_list *problems, const json_t *
     }
 }
 
-static void print_long_status(const json_t *status, const json_t *mail,
-                              const struct problem_list *problems, bool may_be_ok,
-                              bool is_single_host) {
-    if (may_be_ok && problem_worst_level(problems) == PROBLEM_NOTE) {
-        puts("OK");
-    }
-    tables_print_problem_list(stdout, problems);
-
-    if (mail_table_has_reported_rows(mail)) {
-        putchar('\n');
-        mail_table_print(stdout, mail);
-        putchar('\n');
-    }
-
-    if (is_single_host) {
-        print_line(stdout, "segment      %s, of a single host", field_text(status, "path"));
-        print_bypass_status(status);
-        quota_print_list(json_object_get(status, "quotas"));
-    } else {
-        print_cluster_status(status, problems);
-    }
-}
-
 static void print_status_as_text(const struct settings *settings, const json_t *status,
                                  const struct snapshot *snapshot, struct problem_list *problems,
                                  bool is_known) {
-    const bool is_single_host = snapshot->handle != NULL && settings->client.is_single_host;
-    const bool has_stopped_mail = print_stopped_mail(&settings->client, stdout, problems);
+    const bool has_stopped_mail = print_stopped_mail(settings, stdout, problems);
+    const bool has_free_server = stops_print_servers_that_are_off(stdout, "", snapshot);
 
-    /* A mail server can be meant to run without slotshare, so scripts still get their "OK". */
-    if (snapshot->mail != NULL && wants_brief_status(settings, status)) {
-        const bool has_free_server = stops_print_servers_that_are_off(stdout, "", snapshot);
-        status_print_brief(status, snapshot, problems, has_stopped_mail || has_free_server);
+    problems_use_titles(problems);
+    status_print_brief(status, snapshot, problems,
+                       /* may_be_ok = */ is_known && !has_stopped_mail && !has_free_server,
+                       /* lists_all = */ settings->verbose);
+    if (!settings->verbose) {
+        return;
+    }
+
+    putchar('\n');
+    if (snapshot->handle != NULL && settings->client.is_single_host) {
+        print_line(stdout, "segment      %s, of a single host", field_text(status, "path"));
+        print_bypass_status(status);
     } else {
-        print_long_status(status, snapshot->mail, problems, is_known && !has_stopped_mail,
-                          is_single_host);
-        (void)stops_print_servers_that_are_off(stdout, "note         ", snapshot);
+        print_cluster_status(status, problems);
     }
 }
 
@@ -384,7 +362,8 @@ static int show_status(const struct settings *settings, struct snapshot *snapsho
     problems_collect(client, snapshot, read_result, exit_status == EX_OK ? status : NULL,
                      &problems);
     if (exit_status != EX_OK) {
-        (void)print_stopped_mail(client, settings->check ? stdout : stderr, &problems);
+        (void)print_stopped_mail(settings, settings->check ? stdout : stderr, &problems);
+        problems_use_titles(&problems);
         return show_status_without_bridge(settings, &problems, exit_status, read_result);
     }
 
@@ -442,15 +421,15 @@ const struct command command_status = {
         "the list of what is wrong in the whole cluster: what, since when, what it costs, and\n"
         "what to type. Only root sees which programs of other users have connections\n"
         "without a slot. In JSON, the list is 'trouble', and 'nodes' is as 'cluster' in\n"
-        "'shmstat --help'. If a part of a quota is only assumed or set aside, the lines 'quota'\n"
+        "'shmstat --help'. Of the overrides, it lists those that hold mail, and a few others. If\n"
+        "mail waits for a quota of which a part is only assumed or set aside, the lines 'quota'\n"
         "say how much, why and until when, for the five most used ones ('quotas' in JSON).\n"
         "\n"
         "The table of mail shows, for each limit, the messages that wait in the queues of\n"
         "all hosts, and when they will be gone. In JSON it is 'mail', as in 'shmstat --help'.\n"
         "\n"
-        "In a pipe, or with --verbose, also prints the configuration in force, the pending one, "
-        "the\n"
-        "members that it waits for, and the coordinator. For each member, prints the epoch and\n"
+        "With --verbose, also prints all pauses, overrides and such quotas, the configuration in\n"
+        "force, the next one, and the coordinator. For each member, prints the epoch and\n"
         "digest that it has committed, and the digest of the file that it proposes. Members\n"
         "with the same digest have the same limits, members and timers.",
     .options = option_rows,

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * The output of slotshare explain on a terminal: the verdict on a line of its own, and below it
- * the cause and what to do. A configuration file has no verdict, so its limits are listed
- * instead.
+ * The output of slotshare explain without --verbose: the verdict on a line of its own, and below
+ * it the cause and what to do. A pipe gets these as one line. A configuration file has no verdict,
+ * so its limits are listed instead.
  *
  * The answer arrives as one string, in which "\n" begins a clause, CAUSE separates a verdict
  * from its cause, and "\t" precedes a command (explain.h). This file turns those marks into
@@ -11,6 +11,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "conf/base/limit_title.h"
 #include "tools/slotshare/explain/explain.h"
 #include "tools/slotshare/explain/lines.h"
 
@@ -32,7 +33,8 @@ static void print_clause(char *clause, int indent) {
 }
 
 void explain_show_answer(const struct findings *facts) {
-    char *clauses = explain_summary_for_terminal(facts);
+    const bool is_terminal = text_terminal_width(stdout) > 0;
+    char *clauses = is_terminal ? explain_summary_for_terminal(facts) : explain_summary_line(facts);
     if (clauses == NULL) {
         puts("out of memory");
         return;
@@ -59,8 +61,8 @@ static void print_limit(const struct slotshare_limit *limit) {
                        limit->limit == 1 ? "" : "s");
     }
 
-    lines_printf(stdout, DEEP_INDENT, "%*s%-28s %s%s", INDENT, "", amount, limit->counter,
-                 limit->observed ? " (only observed)" : "");
+    lines_printf(stdout, DEEP_INDENT, "%*s%-28s %s%s", INDENT, "", amount,
+                 limit_title(limit->counter).text, limit->observed ? " (only observed)" : "");
 }
 
 static void print_limits(const struct findings *facts) {

@@ -44,7 +44,7 @@ struct findings {
     unsigned step_line[SLOTSHARE_STEPS];
     /* The steps of finding the connection's limits; unused when a counter is explained. */
     struct slotshare_step step[SLOTSHARE_STEPS];
-    bool brief; /* print the short form, for a terminal */
+    bool brief; /* word the answer for a terminal without --verbose */
 
     /* The file that --config names; NULL: the limits are read from a segment. For a file, the
      * `share` of a limit is what this node has before any node has requested a slot. */
@@ -161,7 +161,7 @@ char *explain_summary_for_terminal(const struct findings *facts);
 /** Convert clauses to one sentence. free() it. NULL: out of memory */
 char *explain_join_clauses(const char *clauses);
 
-/** Print the answer in short lines, for a terminal. */
+/** Print the answer: in short lines on a terminal, and otherwise as one line. */
 void explain_show_answer(const struct findings *facts);
 
 /** Print the answer, and for a file its limits. */

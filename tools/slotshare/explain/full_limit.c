@@ -177,13 +177,17 @@ static bool write_cause(FILE *line, const struct findings *facts,
                 "can begin %s",
                 name, text_time_from_now((int64_t)limit->retry_ms).text);
     } else if (refusal == SLOTSHARE_REFUSAL_SHARE && !explain_knows_usage(facts, limit)) {
-        fprintf(line, "%s: this host has no share left, and does not know what others have used",
-                name);
+        fprintf(line, "%s: this host does not know what the others have used of it", name);
     } else if (is_used && explain_is_rate_limit(limit)) {
         write_used_rate(line, facts, limit);
     } else if (refusal == SLOTSHARE_REFUSAL_FULL) {
         fprintf(line, "%s is full: %d of %d in use", name, limit->cluster_in_use, limit->limit);
         explain_write_slot_holders(line, facts);
+    } else if (refusal == SLOTSHARE_REFUSAL_SHARE) {
+        fprintf(line, "%s has %d of %d in use", name, limit->cluster_in_use, limit->limit);
+        explain_write_slot_holders(line, facts);
+        fputs(", and this host waits for its turn", line);
+        write_slots_kept_for_down_nodes(line, facts, limit);
     } else {
         return false;
     }

@@ -14,6 +14,7 @@
 #include <inttypes.h>
 #include <string.h>
 
+#include "conf/base/limit_title.h"
 #include "conf/base/name.h"
 #include "conf/base/parser.h"
 #include "conf/base/sender.h"
@@ -121,7 +122,7 @@ void explain_write_sender_at_limit(FILE *line, const struct findings *facts) {
 
     /* Only this host's reports can confirm that senders' limits delay the receiver's mail. */
     const char *caveat = facts->local_mail.held_by_senders > 0 ? "" : "perhaps unrelated: ";
-    fprintf(line, "\n%s%s is full", caveat, field_text(row, "name"));
+    fprintf(line, "\n%s%s is full", caveat, limit_title(field_text(row, "name")).text);
     if (field_number(row, "queued") > 0) {
         fprintf(line, ", with %" PRId64 " queued for all receivers", field_number(row, "queued"));
     }

@@ -158,17 +158,6 @@ static void print_command(const char *words, const json_t *message) {
     lines_print_command(stdout, field_text(message, "command"), DEEP_INDENT);
 }
 
-/* A terminal gets the verdict of the limits as short lines, and a pipe as one. */
-static void print_verdict_of_limits(const struct findings *facts) {
-    if (text_terminal_width(stdout) > 0) {
-        explain_show_answer(facts);
-    } else {
-        char *line = explain_summary_line(facts);
-        lines_print(stdout, line != NULL ? line : "out of memory", 0, 0);
-        free(line);
-    }
-}
-
 /* The recipients can be local, and the limits then never see them. So after a failure, the verdict
  * of the limits is only given for such mail in general. */
 void message_explain_receiver(const json_t *message, json_t *receiver, struct findings *facts,
@@ -199,7 +188,7 @@ void message_explain_receiver(const json_t *message, json_t *receiver, struct fi
         if (form == MESSAGE_VERBOSE) {
             explain_show(facts);
         } else if (!has_failed || limits_hold) {
-            print_verdict_of_limits(facts);
+            explain_show_answer(facts);
         }
     }
     facts->target.text = NULL;

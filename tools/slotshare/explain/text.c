@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * slotshare explain: print the full explanation as text, for a pipe or with --verbose. It has
+ * slotshare explain: print the full explanation as text, with --verbose. It has
  * these parts:
  *
  *   1. the answer, which says whether mail flows
@@ -218,15 +218,8 @@ static void print_connection_and_scopes(const struct findings *facts) {
 
 void explain_show(const struct findings *facts) {
     const struct slotshare_explanation *why = &facts->why;
-    if (text_terminal_width(stdout) > 0) {
-        explain_show_answer(facts);
-    } else {
-        char *answer = explain_summary_line(facts);
-        lines_print(stdout, answer != NULL ? answer : "out of memory", /* first_indent = */ 0,
-                    /* later_indent = */ 0);
-        free(answer);
-    }
 
+    explain_show_answer(facts);
     putchar('\n');
     if (!explain_asks_about_counter(facts)) {
         print_connection_and_scopes(facts);
