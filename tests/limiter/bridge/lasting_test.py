@@ -131,7 +131,7 @@ class Quotas(HostCase):
             self.assertEqual(self.node.kill(signal.SIGTERM), 0)
             skip(3 * 86400)
             self.assertFalse(leaves(self.node, wait=1))
-            self.assertIn("slotshare-bridge", self.node.ask("status", "--check")[1])
+            self.assertIn("the bridge does not run", self.node.ask("status", "--check")[1])
 
             # Nothing has left unrecorded, so the next boot need not wait.
             self.node.reboot()

@@ -594,7 +594,7 @@ class NewNodes(Case):
             self.assertIn("mta3 (has a different configuration)", self.open_segment(a))
             status = b.ask("status", "-v")[1]
             self.assertIn("nothing yet: a new host", status)
-            self.assertRegex(status, "(?m)^CRITICAL: .*this new host has no limits yet since .*; it waits for ")
+            self.assertRegex(status, "^CRITICAL: .*this new host has no limits yet since .*; it waits for ")
             self.assertEqual(b.ask("status", "--check")[0], 2)
             c.kill()
             self.assertNotIn("there is no such segment yet", self.open_segment(c))

@@ -60,9 +60,9 @@ class MailTableTest(Case):
 
     def test_the_first_line_is_the_verdict(self):
         with self.report(GOOGLE, time=1):
-            self.assertRegex(self.on_terminal()[0], r"^CRITICAL: .* hangs\.$")
+            self.assertRegex(self.on_terminal()[0], r"^CRITICAL: .* hangs\b")
         with self.report(GOOGLE, unreachable_s=60):
-            self.assertEqual(self.on_terminal()[0], "WARNING: Postfix reaches no receiver.")
+            self.assertRegex(self.on_terminal()[0], "^WARNING: Postfix reaches no receiver since ")
 
     def test_what_receivers_do(self):
         reply = "452 4.2.2 bob's mailbox is full"

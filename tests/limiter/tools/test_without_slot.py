@@ -80,7 +80,7 @@ class WithoutSlot(Case):
         self.assertEqual((holder["pid"], holder["connections"], holder["slots"], holder["to"]),
                          (loop.pid, 1, 0, ["127.0.0.2"]))
         eventually("its line", lambda: re.search(
-            rf"(?m)^WARNING: .*; 1 connection has no slot, .*: python3\S* \(PID {loop.pid}, user \S+\) to 127.0.0.2; ",
+            rf"^WARNING: .*; 1 connection has no slot, .*: python3\S* \(PID {loop.pid}, user \S+\) to 127.0.0.2; ",
             self.call(SLOTSHARE, "status")[1]))
         loop.kill()
         loop.wait()
