@@ -8,7 +8,7 @@
 #include "conf/check/typed_name.h"
 #include "tests/fuzz/input.h"
 #include "tools/adapters/lib/tcp_state.h"
-#include "tools/slotshare/commands.h"
+#include "tools/slotshare/base/commands.h"
 
 enum { WORDS_MAX = 24, ROOM = 4096 };
 

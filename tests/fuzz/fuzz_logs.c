@@ -4,7 +4,7 @@
 #include <string.h>
 
 #include "tests/fuzz/input.h"
-#include "tools/slotshare/log_line.h"
+#include "tools/slotshare/commands/log_line.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     struct log_line line;

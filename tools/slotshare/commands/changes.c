@@ -10,8 +10,8 @@
 
 #include "base/time_units.h"
 #include "shm/monitor/bridge_reply.h"
-#include "tools/slotshare/bridge_client.h"
-#include "tools/slotshare/commands.h"
+#include "tools/slotshare/base/commands.h"
+#include "tools/slotshare/host/bridge_client.h"
 
 enum { HOURS_MAX = 100000 };
 

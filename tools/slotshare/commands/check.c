@@ -24,11 +24,11 @@
 #include "conf/check/truncation.h"
 #include "conf/cluster/member_url.h"
 #include "shm/util/text.h"
-#include "tools/slotshare/commands.h"
-#include "tools/slotshare/config_file.h"
-#include "tools/slotshare/edit_effects.h"
-#include "tools/slotshare/ineffective.h"
-#include "tools/slotshare/limit_words.h"
+#include "tools/slotshare/base/commands.h"
+#include "tools/slotshare/host/config_file.h"
+#include "tools/slotshare/limits/edit_effects.h"
+#include "tools/slotshare/limits/ineffective.h"
+#include "tools/slotshare/limits/limit_words.h"
 
 enum { EXIT_INVALID = 1, EXIT_NO_BRIDGE = 3, EXIT_NO_CLUSTER = 4 };
 enum { SECTIONS_NAMED = 5 }; /* in a warning; the others are only counted */

@@ -14,10 +14,10 @@
 #include <unistd.h>
 
 #include "base/macros.h"
-#include "tools/slotshare/bridge_client.h"
-#include "tools/slotshare/commands.h"
-#include "tools/slotshare/config_file.h"
-#include "tools/slotshare/subprocess.h"
+#include "tools/slotshare/base/commands.h"
+#include "tools/slotshare/base/subprocess.h"
+#include "tools/slotshare/host/bridge_client.h"
+#include "tools/slotshare/host/config_file.h"
 
 enum { WORD_SIZE = 64 }; /* bytes for an option, or for a word of a description */
 

@@ -16,10 +16,10 @@
 
 #include "conf/check/typed_name.h"
 #include "conf/providers/providers.h"
-#include "tools/slotshare/bridge_client.h"
-#include "tools/slotshare/commands.h"
-#include "tools/slotshare/config_file.h"
-#include "tools/slotshare/mx_lookup.h"
+#include "tools/slotshare/base/commands.h"
+#include "tools/slotshare/host/bridge_client.h"
+#include "tools/slotshare/host/config_file.h"
+#include "tools/slotshare/names/mx_lookup.h"
 
 enum { DEFAULT_HOURS = 24, HOURS_MAX = 168 /* the bridge keeps a week */ };
 enum { FOUND_MAX = 8 };                   /* counters whose hours one answer has */

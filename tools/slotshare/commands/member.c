@@ -20,10 +20,10 @@
 
 #include "conf/base/name.h"
 #include "conf/base/value.h"
-#include "tools/slotshare/bridge_change.h"
-#include "tools/slotshare/bridge_client.h"
-#include "tools/slotshare/commands.h"
-#include "tools/slotshare/config_file.h"
+#include "tools/slotshare/base/commands.h"
+#include "tools/slotshare/host/bridge_change.h"
+#include "tools/slotshare/host/bridge_client.h"
+#include "tools/slotshare/host/config_file.h"
 
 enum {
     DEAD_WAIT_MS = 60000, /* the default of --wait with --dead, on a terminal */

@@ -13,10 +13,10 @@
 #include <sysexits.h>
 
 #include "base/macros.h"
-#include "tools/slotshare/bridge_client.h"
-#include "tools/slotshare/commands.h"
-#include "tools/slotshare/limit_source.h"
-#include "tools/slotshare/mx_lookup.h"
+#include "tools/slotshare/base/commands.h"
+#include "tools/slotshare/host/bridge_client.h"
+#include "tools/slotshare/limits/limit_source.h"
+#include "tools/slotshare/names/mx_lookup.h"
 
 enum { FORMAT_VERSION = 1 };
 

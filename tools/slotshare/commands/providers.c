@@ -24,11 +24,11 @@
 
 #include "conf/base/parser.h"
 #include "conf/providers/providers.h"
-#include "tools/slotshare/bridge_client.h"
-#include "tools/slotshare/commands.h"
-#include "tools/slotshare/config_file.h"
-#include "tools/slotshare/ineffective.h"
-#include "tools/slotshare/limit_words.h"
+#include "tools/slotshare/base/commands.h"
+#include "tools/slotshare/host/bridge_client.h"
+#include "tools/slotshare/host/config_file.h"
+#include "tools/slotshare/limits/ineffective.h"
+#include "tools/slotshare/limits/limit_words.h"
 
 struct settings {
     const char *config;

@@ -23,10 +23,10 @@
 #include "base/macros.h"
 #include "conf/backoff/classify_reply.h"
 #include "conf/base/name.h"
-#include "tools/slotshare/commands.h"
-#include "tools/slotshare/limit_source.h"
-#include "tools/slotshare/log_line.h"
-#include "tools/slotshare/subprocess.h"
+#include "tools/slotshare/base/commands.h"
+#include "tools/slotshare/base/subprocess.h"
+#include "tools/slotshare/commands/log_line.h"
+#include "tools/slotshare/limits/limit_source.h"
 
 struct settings {
     const char *config;

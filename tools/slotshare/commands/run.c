@@ -29,9 +29,9 @@
 #include "shm/system/clock.h"
 #include "shm/system/syscalls.h"
 #include "tools/lib/safe_call.h"
-#include "tools/slotshare/commands.h"
-#include "tools/slotshare/descendants.h"
-#include "tools/slotshare/sender_option.h"
+#include "tools/slotshare/base/commands.h"
+#include "tools/slotshare/base/descendants.h"
+#include "tools/slotshare/names/sender_option.h"
 
 struct settings {
     struct segment_location place;

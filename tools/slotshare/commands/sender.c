@@ -14,8 +14,8 @@
 #include "shm/monitor/senders/title.h"
 #include "shm/monitor/sentence.h"
 #include "shm/monitor/suggested_command.h"
-#include "tools/slotshare/bridge_client.h"
-#include "tools/slotshare/commands.h"
+#include "tools/slotshare/base/commands.h"
+#include "tools/slotshare/host/bridge_client.h"
 
 enum { INDENT = 9 }; /* the width of a line's label */
 

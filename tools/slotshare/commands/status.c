@@ -24,13 +24,13 @@
 #include "shm/monitor/bypass/detect_bypass.h"
 #include "shm/monitor/format/tables.h"
 #include "shm/monitor/pauses.h"
-#include "tools/slotshare/bridge_client.h"
-#include "tools/slotshare/commands.h"
+#include "tools/slotshare/base/commands.h"
+#include "tools/slotshare/changes/stops.h"
+#include "tools/slotshare/host/bridge_client.h"
 #include "tools/slotshare/pause/relays.h"
-#include "tools/slotshare/problems.h"
-#include "tools/slotshare/quota_breakdown.h"
-#include "tools/slotshare/status_brief.h"
-#include "tools/slotshare/stops.h"
+#include "tools/slotshare/status/problems.h"
+#include "tools/slotshare/status/quota_breakdown.h"
+#include "tools/slotshare/status/status_brief.h"
 
 struct settings {
     struct bridge_client client;

@@ -18,7 +18,7 @@
 #include "shm/monitor/suggested_command.h"
 #include "tools/slotshare/explain/overrides.h"
 #include "tools/slotshare/explain/refusals.h"
-#include "tools/slotshare/quota_breakdown.h"
+#include "tools/slotshare/status/quota_breakdown.h"
 
 struct limit_subject explain_subject_of(const struct findings *facts,
                                         const struct slotshare_limit *limit) {

@@ -21,7 +21,7 @@
 #include "shm/monitor/mail/table.h"
 #include "tools/slotshare/explain/question.h"
 #include "tools/slotshare/explain/waiting.h"
-#include "tools/slotshare/limit_source.h"
+#include "tools/slotshare/limits/limit_source.h"
 
 /* ---- the receiver of the mail ---- */
 

@@ -9,7 +9,7 @@
  * belong to every question.
  */
 #include "tools/slotshare/explain/explain.h"
-#include "tools/slotshare/limit_source.h"
+#include "tools/slotshare/limits/limit_source.h"
 
 /**
  * Set facts->problems, `failing` and `failing_is_shared`.

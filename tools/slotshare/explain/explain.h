@@ -21,9 +21,9 @@
 #include "shm/monitor/health/list.h"
 #include "shm/monitor/snapshot.h"
 #include "shm/monitor/verdict.h"
-#include "tools/slotshare/bridge_client.h"
-#include "tools/slotshare/commands.h"
+#include "tools/slotshare/base/commands.h"
 #include "tools/slotshare/explain/target.h"
+#include "tools/slotshare/host/bridge_client.h"
 
 /** Stands between a verdict and its cause: a new line on a terminal, and otherwise a colon. */
 #define CAUSE "\v"

@@ -18,7 +18,7 @@
 #include "shm/monitor/health/list.h"
 #include "tools/slotshare/explain/overrides.h"
 #include "tools/slotshare/explain/refusals.h"
-#include "tools/slotshare/quota_breakdown.h"
+#include "tools/slotshare/status/quota_breakdown.h"
 
 enum { HOLDERS_NAMED = 4 }; /* any further holders are "others" */
 

@@ -17,10 +17,10 @@
 #include "shm/monitor/mail/limits.h"
 #include "shm/monitor/senders/title.h"
 #include "shm/util/json_fields.h"
-#include "tools/slotshare/adapters.h"
+#include "tools/slotshare/adapters/adapters.h"
+#include "tools/slotshare/adapters/server_query.h"
+#include "tools/slotshare/base/subprocess.h"
 #include "tools/slotshare/explain/lines.h"
-#include "tools/slotshare/server_query.h"
-#include "tools/slotshare/subprocess.h"
 
 enum {
     FORMAT_VERSION = 1,

@@ -8,7 +8,7 @@
  */
 #include "conf/base/sender.h"
 #include "tools/slotshare/explain/explain.h"
-#include "tools/slotshare/limit_source.h"
+#include "tools/slotshare/limits/limit_source.h"
 
 /* The mail that the operator asks about. */
 struct question {

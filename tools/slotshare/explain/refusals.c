@@ -6,7 +6,7 @@
 
 #include "base/macros.h"
 #include "shm/monitor/bridge_reply.h"
-#include "tools/slotshare/quota_breakdown.h"
+#include "tools/slotshare/status/quota_breakdown.h"
 
 static bool mail_waits_for(const struct findings *facts, const struct slotshare_limit *limit) {
     return (limit->in_use > 0 && facts->local_mail.queued > 0) ||

@@ -6,10 +6,10 @@
  */
 #include "conf/check/typed_name.h"
 #include "shm/monitor/snapshot.h"
-#include "tools/slotshare/commands.h"
-#include "tools/slotshare/limit_source.h"
-#include "tools/slotshare/mx_lookup.h"
-#include "tools/slotshare/routes.h"
+#include "tools/slotshare/adapters/routes.h"
+#include "tools/slotshare/base/commands.h"
+#include "tools/slotshare/limits/limit_source.h"
+#include "tools/slotshare/names/mx_lookup.h"
 
 struct target {
     const char *text; /**< the operand, as it was typed */

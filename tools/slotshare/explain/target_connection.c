@@ -22,7 +22,7 @@
 #include "shm/monitor/health/list.h"
 #include "shm/monitor/mail/limits.h"
 #include "shm/util/json_fields.h"
-#include "tools/slotshare/adapters.h"
+#include "tools/slotshare/adapters/adapters.h"
 #include "tools/slotshare/explain/target_counter.h"
 #include "tools/slotshare/explain/waiting.h"
 

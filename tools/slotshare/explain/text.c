@@ -17,10 +17,10 @@
 #include "conf/overrides/pause_name.h"
 #include "shm/monitor/format/tables.h"
 #include "shm/monitor/format/view.h"
+#include "tools/slotshare/changes/override_list.h"
 #include "tools/slotshare/explain/explain.h"
 #include "tools/slotshare/explain/lines.h"
 #include "tools/slotshare/explain/refusals.h"
-#include "tools/slotshare/override_list.h"
 
 enum { HOLDERS_SHOWN = 20, VALUE_COLUMN = 17 };
 

@@ -15,7 +15,7 @@
 
 #include "conf/base/sender.h"
 #include "shm/monitor/mail/table.h"
-#include "tools/slotshare/limit_source.h"
+#include "tools/slotshare/limits/limit_source.h"
 
 /* Return the set of rows of a binding's limits for the target, with each of its MX hosts, but
  * without those of senders. json_decref() it. */

@@ -10,7 +10,7 @@
  * assumption.
  */
 #include "tools/slotshare/explain/target.h"
-#include "tools/slotshare/limit_source.h"
+#include "tools/slotshare/limits/limit_source.h"
 
 #define ANY_RECEIVER "unlisted.invalid" /**< a name that no limit has */
 

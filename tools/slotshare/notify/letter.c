@@ -20,7 +20,7 @@
 #include "shm/monitor/format/tables.h"
 #include "shm/monitor/suggested_command.h"
 #include "tools/lib/print.h"
-#include "tools/slotshare/commands.h"
+#include "tools/slotshare/base/commands.h"
 #include "tools/slotshare/notify/round.h"
 
 #define RUNBOOK "/usr/share/doc/slotshare/docs/runbook.md"

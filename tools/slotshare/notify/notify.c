@@ -26,8 +26,8 @@
 #include "shm/monitor/pauses.h"
 #include "shm/util/json_fields.h"
 #include "shm/util/report_file.h"
-#include "tools/slotshare/commands.h"
-#include "tools/slotshare/config_file.h"
+#include "tools/slotshare/base/commands.h"
+#include "tools/slotshare/host/config_file.h"
 #include "tools/slotshare/notify/round.h"
 
 enum {

@@ -14,7 +14,7 @@
 
 #include "conf/conf.h"
 #include "shm/monitor/health/list.h"
-#include "tools/slotshare/bridge_client.h"
+#include "tools/slotshare/host/bridge_client.h"
 
 /** The author of a pause that an alarm has set. */
 #define AUTO_PAUSE_USER "pause_when"

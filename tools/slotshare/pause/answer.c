@@ -6,8 +6,8 @@
 
 #include "shm/monitor/health/host.h"
 #include "shm/monitor/suggested_command.h"
-#include "tools/slotshare/adapters.h"
-#include "tools/slotshare/commands.h"
+#include "tools/slotshare/adapters/adapters.h"
+#include "tools/slotshare/base/commands.h"
 
 void answer_add_remark(json_t *list, const char *cause, json_t *command, const char *format, ...) {
     char text[PROBLEM_TEXT_MAX];

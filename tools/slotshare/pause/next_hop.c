@@ -7,8 +7,8 @@
 #include "conf/base/name.h"
 #include "shm/monitor/snapshot.h"
 #include "shm/util/json_fields.h"
-#include "tools/slotshare/adapters.h"
-#include "tools/slotshare/routes.h"
+#include "tools/slotshare/adapters/adapters.h"
+#include "tools/slotshare/adapters/routes.h"
 
 static bool is_counted(const struct bridge_client *client, const char *name) {
     static const struct snapshot_choice all_counters = {.idle = true};

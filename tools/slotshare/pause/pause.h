@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /** `slotshare pause`, and `slotshare resume` with the same options (conf/overrides/pause.h). */
-#include "tools/slotshare/bridge_client.h"
+#include "tools/slotshare/host/bridge_client.h"
 
 /** The options that both commands have. */
 struct pause_options {

@@ -10,11 +10,11 @@
 #include "conf/base/name.h"
 #include "shm/monitor/health/host.h"
 #include "shm/monitor/pauses.h"
-#include "tools/slotshare/commands.h"
-#include "tools/slotshare/mx_lookup.h"
+#include "tools/slotshare/adapters/routes.h"
+#include "tools/slotshare/adapters/server_query.h"
+#include "tools/slotshare/base/commands.h"
+#include "tools/slotshare/names/mx_lookup.h"
 #include "tools/slotshare/pause/answer.h"
-#include "tools/slotshare/routes.h"
-#include "tools/slotshare/server_query.h"
 
 /* The pauses of receivers that are in force. */
 struct receiver_pauses {

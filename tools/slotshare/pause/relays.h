@@ -5,8 +5,8 @@
  * name, except that some adapters also pass the recipients' domain. So such mail leaves, unless
  * some pause holds the relay itself.
  */
+#include "tools/slotshare/changes/stops.h"
 #include "tools/slotshare/pause/target.h"
-#include "tools/slotshare/stops.h"
 
 /** Ask the mail server of one of this host's ways of sending, append the gaps (answer.h) of one
  * pause, and set the way's "relay" to that of the pause's first domain, or to "".
