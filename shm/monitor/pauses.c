@@ -7,7 +7,6 @@
 
 #include "base/time_units.h"
 #include "conf/base/hash.h"
-#include "conf/check/typed_name.h"
 #include "include/private/pauses.h"
 #include "shm/monitor/suggested_command.h"
 #include "shm/util/json_fields.h"
@@ -68,23 +67,6 @@ struct pause_name pause_name_make(enum pause_kind kind, const char *value) {
                        (uint32_t)hash_name(value, strlen(value)));
     }
     return name;
-}
-
-bool pause_covers_counter(const struct pause_name *pause, const char *counter) {
-    const struct pause_name of_counter = pause_name_of_counter(counter);
-    char receiver[SLOTSHARE_DOMAIN_MAX + 1];
-    struct name_parts parts;
-
-    if (pause->kind == PAUSE_ALL || pause_names_equal(pause, &of_counter)) {
-        return true;
-    }
-    if (!name_split_counter(counter, &parts) || parts.limit == NULL ||
-        !typed_name_read_receiver(parts.limit, receiver)) {
-        return false;
-    }
-
-    const struct pause_name of_limit = pause_name_make(PAUSE_TO, receiver);
-    return pause_names_equal(pause, &of_limit);
 }
 
 bool pause_may_be_bypassed(const struct pause_name *pause, const json_t *mail) {

@@ -73,7 +73,7 @@ class Gossip(unittest.TestCase):
         with Served(session="6") as cluster:
             idle, busy, _ = cluster.nodes
             with report(busy, ROW | {"name": "host:mx.example.com"}, unreachable_s=70):
-                wait_for("the queue", lambda: re.match(r"\S+ mail WAITS on other hosts.*the cluster has 2105 queued", answer(idle)))
+                wait_for("the queue", lambda: re.match(r"\S+ mail is queued on other hosts.*the cluster has 2105 queued", answer(idle)))
                 wait_for("the problem", lambda: re.match(r"\S+ this host has a PROBLEM.*mail is queued", answer(busy)))
 
 

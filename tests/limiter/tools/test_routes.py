@@ -114,6 +114,10 @@ class Postfix(RoutesCase):
             self.program(program, "exit 1")
             self.assertIn(reason, " ".join(self.type("pause --to far.example", FULL).split()))
             self.assertEqual(self.causes(), ["no-answer"])
+            for command in "status", "override list", f"explain --server {self.dns} far.example":
+                text = self.call(SLOTSHARE, *command.split())[1]
+                self.assertIn("PERHAPS paused on this host", text)
+                self.assertNotIn("PAUSED", text)
 
     def test_a_pattern_gets_only_the_whole_address(self):
         self.table({"far.example": "smtp:"}, "regexp:/map")

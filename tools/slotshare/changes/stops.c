@@ -33,7 +33,11 @@ const json_t *stops_find_gap(const json_t *owner, const char *cause) {
 }
 
 const char *stops_verdict_on_pause(const json_t *pause) {
-    return stops_find_gap(pause, GAP_RELAY) != NULL ? "NOT paused on this host: " : "PAUSED: ";
+    if (stops_find_gap(pause, GAP_RELAY) != NULL) {
+        return "NOT paused on this host: ";
+    }
+    return stops_find_gap(pause, GAP_NO_ANSWER) != NULL ? "PERHAPS paused on this host: "
+                                                        : "PAUSED: ";
 }
 
 static void print_gaps(FILE *out, const json_t *gaps) {

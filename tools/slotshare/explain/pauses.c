@@ -30,18 +30,21 @@ static void find_gaps_once(const struct findings *facts) {
     }
 }
 
-/* Return the gap of a relay that carries the mail in question past a pause; NULL: there is none.
+/* Return the gap of a relay that carries the mail in question past a pause, or may; NULL: none.
  * The route of a domain is part of the question already, but an MX host or a limit has none. */
 static const json_t *find_gap_of_relay(const struct findings *facts, const json_t *pause) {
     const struct target *target = &facts->target;
     const bool has_route = target->relay.server != NULL && !explain_asks_about_counter(facts);
+    find_gaps_once(facts);
+
+    const json_t *gap = stops_find_gap(pause, GAP_RELAY);
+    if (gap == NULL) {
+        return stops_find_gap(pause, GAP_NO_ANSWER);
+    }
     if (has_route && !(target->is_relayed && target->relay.passes_domain)) {
         return NULL;
     }
-
-    find_gaps_once(facts);
-    const json_t *gap = stops_find_gap(pause, GAP_RELAY);
-    return gap != NULL && has_route && relays_name_is_domain(target->text) ? NULL : gap;
+    return has_route && relays_name_is_domain(target->text) ? NULL : gap;
 }
 
 bool explain_write_verdict_paused(FILE *line, const struct findings *facts) {
@@ -75,8 +78,11 @@ bool explain_write_verdict_paused(FILE *line, const struct findings *facts) {
         fprintf(line, "\n%" PRId64 " queued", field_number(facts->queue, "queued"));
     }
     if (!is_paused && gap != NULL) {
-        fprintf(line, "mail is NOT paused on this host" CAUSE "%s:\t%s", field_text(gap, "text"),
-                field_text(gap, "command"));
+        const bool is_certain = strcmp(field_text(gap, "cause"), GAP_RELAY) == 0;
+        const char *command = field_text(gap, "command");
+        fprintf(line, "mail is %s paused on this host" CAUSE "%s%s%s",
+                is_certain ? "NOT" : "PERHAPS", field_text(gap, "text"),
+                *command != '\0' ? ":\t" : "", command);
     }
     return is_paused || gap != NULL;
 }
