@@ -77,8 +77,8 @@ void probe_read_host(const char *path, const char *name, char out[SLOTSHARE_DOMA
         value += strspn(value, " \t");
         if (*value == '=') {
             value += strspn(value, "= \t[");
-            (void)snprintf(out, SLOTSHARE_DOMAIN_MAX + 1, "%.*s", (int)strcspn(value, "]:;,/ \t\n"),
-                           value);
+            const char *ends = value[-1] == '[' ? "]" : ":;,/ \t\n";
+            (void)snprintf(out, SLOTSHARE_DOMAIN_MAX + 1, "%.*s", (int)strcspn(value, ends), value);
         }
     }
     (void)fclose(file);

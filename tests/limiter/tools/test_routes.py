@@ -119,6 +119,13 @@ class Postfix(RoutesCase):
                 self.assertIn("PERHAPS paused on this host", text)
                 self.assertNotIn("PAUSED", text)
 
+    def test_a_next_hop_needs_no_dot(self):
+        self.environment["relayhost"] = ""
+        for entry, cause in ("smtp:mailhub", "relay"), ("relay:localhost:10025", "relay"), ("slow:mailhub", "no-answer"):
+            self.table({"far.example": entry})
+            self.type("pause --to far.example", FULL)
+            self.assertEqual(self.causes(), [cause], entry)
+
     def test_a_pattern_gets_only_the_whole_address(self):
         self.table({"far.example": "smtp:"}, "regexp:/map")
         self.all_say(is_held=False)
@@ -198,6 +205,13 @@ class Exim(RoutesCase):
         self.all_say(False, "google", "gmail.com")
         self.assertIn(f"Exim sends mail through {RELAY}.", self.type(f"check {self.path('test.ini')}"))
 
+    def test_a_relay_that_cannot_be_resolved_is_no_pause(self):
+        self.program("exim4", f"""case $1 in
+            -bP) printf 'own router:\\ndriver = manualroute\\nroute_list = * {RELAY}\\n';;
+            -bt) echo "$2 cannot be resolved at this time"; exit 1;;
+            esac""")
+        self.assertIn("cannot route it now", " ".join(self.type("pause --to *.far.example", FULL).split()))
+
     def test_an_mx_host_is_no_relay(self):
         self.program("exim4", route_programs.exim("dnslookup", "mx.far.example"))
         self.all_say(True, "google", "gmail.com")
@@ -223,6 +237,13 @@ class Haraka(RoutesCase):
         self.write("config/smtp_forward.ini", f"host={RELAY}\nenable_outbound=true\n")
         self.assertIn(f"it forwards mail to {RELAY}", self.type("pause --to *.far.example", FULL))
         self.type(f"pause --to {RELAY}")
+
+    def test_each_way_to_forward_hides_an_mx_host(self):
+        for plugin, settings in (("smtp_forward", f"enable_outbound=true\nforwarding_host_pool={RELAY}:25, z.example:25"),
+                                 ("smtp_forward", f"[shop.example]\nhost={RELAY}\nenable_outbound=true"), ("smtp_bridge", f"host={RELAY}")):
+            self.write("config/plugins", f"queue/{plugin}\n")
+            self.write(f"config/{plugin}.ini", settings)
+            self.assertIn(f"it forwards mail to {RELAY}", self.type("pause --to *.far.example", FULL))
 
 
 class NewAdapter(RoutesCase):
@@ -262,6 +283,12 @@ class NewAdapter(RoutesCase):
         self.assertNotEqual(status, 0)
         self.assertIn("slotshare pigeon check", [entry["command"] for entry in json.loads(text)["trouble"]])
         self.assertEqual(Path(self.path("runs")).read_text(), "bin/slotshare-pigeon\n")
+
+    @unittest.skipUnless(os.geteuid() == 0, "an adapter may refuse other users")
+    def test_a_check_that_fails_is_no_ok(self):
+        for script, is_ok in ("echo '[]'", True), ("exit 1", False):
+            self.program("bin/slotshare-pigeon", script)
+            self.assertEqual("the check of Pigeon has failed" not in self.in_usual_place("status", "--json")[1], is_ok)
 
     def test_reload_tells_it_the_limits(self):
         self.program("bin/slotshare-pigeon", f'cat >"{self.path("question")}"')

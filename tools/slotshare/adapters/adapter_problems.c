@@ -43,12 +43,14 @@ static void add_entry(const char *command, const json_t *entry, bool lacks_segme
 }
 
 static json_t *describe_silence(const json_t *adapter) {
-    return json_pack("[{s:o, s:s, s:s, s:o}]", "what",
-                     json_sprintf("%s has not answered within %d s", field_text(adapter, "name"),
-                                  SERVER_QUERY_PATIENCE_S),
-                     "cost", "the mail server's settings and routes are not checked", "advice",
-                     "see what this waits for", "command",
-                     json_sprintf("slotshare %s check", field_text(adapter, "command")));
+    const char *name = field_text(adapter, "name");
+    json_t *what = server_query_has_given_up() ? json_sprintf("%s has not answered within %d s",
+                                                              name, SERVER_QUERY_PATIENCE_S)
+                                               : json_sprintf("the check of %s has failed", name);
+
+    return json_pack("[{s:o, s:s, s:s, s:o}]", "what", what, "cost",
+                     "the mail server's settings and routes are not checked", "advice", "see why",
+                     "command", json_sprintf("slotshare %s check", field_text(adapter, "command")));
 }
 
 static void add_problems_of_adapter(const json_t *adapter, bool lacks_segment,
@@ -63,7 +65,8 @@ static void add_problems_of_adapter(const json_t *adapter, bool lacks_segment,
         problem_remove(out, problem_list_find(out, command, out->node, NULL));
     }
 
-    if (entries == NULL && server_query_has_given_up()) {
+    /* An adapter may refuse other users, who then have the probe's answer. */
+    if (entries == NULL && (server_query_has_given_up() || geteuid() == 0)) {
         entries = describe_silence(adapter);
     }
 

@@ -60,8 +60,12 @@ def smarthosts(hosts: str) -> list[str]:
     return [hop["name"] for item in items if "/" not in item or len(items) == 1 for hop in routes.hops_of(item.partition("/")[0])]
 
 
-def route_of(result: str, routers: dict[str, Options]) -> Route:
-    """result: the indented lines that the test of an address has printed"""
+def route_of(result: str | None, routers: dict[str, Options]) -> Route:
+    """result: the indented lines that the test of an address has printed; None: it has had no outcome"""
+    if result is None and DEBIAN_ROUTER not in routers and any(map(named_hosts, routers.values())):
+        return Route(doubt=f"'{program()} -bt' cannot route it now")
+
+    result = result or ""
     name = [DEBIAN_ROUTER, *re.findall(r"(?m)^\s+router = ([^,\n]+)", result)][-1]
     options = routers.get(name, {})
     hosts = re.findall(r"(?m)^\s+host (\S+)", result)
@@ -81,8 +85,9 @@ def main() -> None:
         if status != 0:
             return [Route(doubt=f"'{program()} -bP routers' fails")] * len(domains)
         addresses = [LOCAL_PART + domain.lower() for domain in domains]
-        results = dict(re.findall(r"(?m)^(\S+)\n((?: .*\n)*)", routes.run(program(), "-bt", *addresses)[1]))
-        return [route_of(results.get(address, ""), routers) for address in addresses]
+        output = routes.run(program(), "-bt", *addresses)[1]
+        results = dict(re.findall(r"(?m)^(\S+)(?: is undeliverable.*)?\n((?: .*\n)*)", output))
+        return [route_of(results.get(address), routers) for address in addresses]
 
     routes.answer(find, lambda: Survey([Hop(name=name) for options in routers.values() for name in sorted(named_hosts(options))]))
 

@@ -10,7 +10,7 @@ import limit_gaps
 from limit_gaps import Gap, Limits
 from mailserver import read
 
-FORWARDERS = {"smtp_forward": "false", "smtp_proxy": "true"}  # with their default of enable_outbound
+FORWARDERS = {"smtp_forward": "false", "smtp_proxy": "true", "smtp_bridge": "true"}  # with their default of enable_outbound
 TRUE = "true", "yes", "ok", "enabled", "on", "1"  # as Haraka reads a boolean
 
 
@@ -40,14 +40,19 @@ def has_logins(folder: str) -> bool:
     return any(re.search("auth|ldap", name) or is_added(name) for name in plugins(folder) if not name.endswith("slotshare"))
 
 
+def forwarding_sections(folder: str, plugin: str) -> list[dict[str, str]]:
+    """Return the options of each section in which a plugin passes outbound mail on, including those that it inherits."""
+    sections = read_ini(folder, plugin) if f"queue/{plugin}" in plugins(folder) else {}
+    merged = [sections["main"] | options for options in sections.values()]
+    return [options for options in merged if options.get("enable_outbound", FORWARDERS[plugin]).lower() in TRUE]
+
+
 def relays(folder: str, plugin: str) -> set[str]:
     """Return the hosts to which a plugin passes all mail; empty: it does not, or they are in a pool."""
-    sections = read_ini(folder, plugin)
-    main = sections["main"]
-    is_for_all = all((main | options).get("enable_outbound", FORWARDERS[plugin]).lower() in TRUE for options in sections.values())
-    if f"queue/{plugin}" not in plugins(folder) or not is_for_all or main.get("forwarding_host_pool"):
+    sections = forwarding_sections(folder, plugin)
+    if len(sections) < len(read_ini(folder, plugin)) or any(options.get("forwarding_host_pool") for options in sections):
         return set()
-    return {options["host"] for options in sections.values() if options.get("host")}
+    return {options["host"] for options in sections if options.get("host")}
 
 
 def relay_gaps(folder: str) -> Iterator[Gap]:

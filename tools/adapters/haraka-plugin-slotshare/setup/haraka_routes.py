@@ -4,7 +4,6 @@
 that of the DNS, or in doubt."""
 from __future__ import annotations
 
-import contextlib
 import glob
 from collections.abc import Iterator
 
@@ -16,7 +15,10 @@ from routes import Hop, Route, Survey
 
 
 def relays(folder: str) -> list[str]:
-    return sorted(host for plugin in haraka_gaps.FORWARDERS for host in haraka_gaps.relays(folder, plugin))
+    """Return the hosts to which any outbound mail is forwarded. Haraka's default is localhost."""
+    sections = [options for plugin in haraka_gaps.FORWARDERS for options in haraka_gaps.forwarding_sections(folder, plugin)]
+    lists = [options.get("forwarding_host_pool") or options.get("host") or "localhost" for options in sections]
+    return sorted({hop["name"] for hosts in lists for hop in routes.hops_of(hosts)})
 
 
 def doubts(folder: str) -> Iterator[str]:
@@ -32,9 +34,11 @@ def main() -> None:
     found: list[str] = []
     hops: list[Hop] = []
     for folder in sorted({*haraka_process.changed_units().values(), *haraka_process.folders()}):
-        with contextlib.suppress(PermissionError):
+        try:
             found += doubts(folder)
             hops += [Hop(name=host, is_host=True) for host in relays(folder)]
+        except PermissionError as error:
+            found.append(f"{error.filename} cannot be read")
     routes.answer(lambda domains, _: [Route(doubt=found[0] if found else "")] * len(domains), lambda: Survey(hops))
 
 

@@ -25,6 +25,7 @@ WITH_TRANSPORT = "default_transport", "content_filter", *CLASSES.values()
 SETTINGS = ("relayhost", "transport_maps", RELAYS_OF_SENDERS, TRANSPORTS_OF_SENDERS, *WITH_TRANSPORT, *CLASSES, "smtp_fallback_relay",
             "parent_domain_matches_subdomains", "multi_instance_directories")
 
+WITH_SMTP = "", "smtp", "relay"
 WITHOUT_SMTP = "error", "retry", "discard", "lmtp", "local", "virtual"  # they take a text or a path in place of a next hop
 PATTERN_TABLES = "regexp:", "pcre:", "tcp:", "socketmap:"  # Postfix gives them a whole address or domain, and none of its parts
 LISTED_TABLES = "hash:", "btree:", "lmdb:", "cdb:", "dbm:", "sdbm:", "texthash:", "inline:"  # postmap -s prints their entries
@@ -48,10 +49,13 @@ def entries_of(output: str) -> dict[str, str]:
 
 
 def parse_entry(entry: str) -> Route:
-    """Parse "transport:nexthop". A next hop is a host only in brackets, or with a dot."""
+    """Parse "transport:nexthop". The operator's own transport can be a pipe, whose next hop is any word."""
     transport, _, next_hop = entry.partition(":")
-    is_host = transport not in WITHOUT_SMTP and re.match(r"\[|[^:\s]*\.", next_hop)
-    return Route(hops_of(next_hop) if is_host else (), transport=transport)
+    if transport in WITHOUT_SMTP or not next_hop:
+        return Route(transport=transport)
+    if transport in WITH_SMTP or re.match(r"\[|[^:\s]*\.", next_hop):
+        return Route(hops_of(next_hop), transport=transport)
+    return Route(transport=transport, doubt=f"the next hop of {entry} can be a host")
 
 
 class Router:
@@ -183,7 +187,7 @@ class Router:
 
         rivals = ["transport_maps", *(setting for setting, transport in CLASSES.items()
                                       if parse_entry(self.setting(transport)).relay not in ("", route.relay))]
-        doubt = next((f"{self.unread[setting]} cannot be read" for setting in rivals if setting in self.unread), "")
+        doubt = next((f"{self.unread[setting]} cannot be read" for setting in rivals if setting in self.unread), route.doubt)
         has_exceptions = domain == UNLISTED and (any(map(self.setting, rivals)) or self.relay_domains_bypass(route))
         return route._replace(is_certain=route.is_certain and not doubt and not has_exceptions, doubt=doubt)
 
