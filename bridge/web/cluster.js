@@ -10,7 +10,7 @@ function holdCard(hold) {
   const {rest, byRoute} = nameOf(hold.about);
   return make("li", {class: "card", "data-level": "warning", "data-key": hold.about},
     make("p", {}, make("b", {}, make("a", {href: addressOf({counter: hold.about})}, titleOfHold(hold))),
-      hold.kind === "stop" && rest && ` (${rest})`, hold.latest_end && ` until ${when(hold.latest_end)} at the latest,`, ` ${hold.cost}`), adviceOf(hold),
+      hold.kind === "stop" && rest && ` (${rest})`, ` ${hold.cost}`), adviceOf(hold),
     byRoute && note("Mail that a host sends through a relay can still leave; “slotshare status” on that host says so."));
 }
 

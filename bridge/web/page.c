@@ -281,9 +281,6 @@ static void add_holds(struct page *page) {
     json_array_foreach(json_object_get(page->out, "trouble"), i, each) {
         if (field_equals(each, "kind", PROBLEM_PAUSE) && mark_rows_of_hold(page, each)) {
             const struct pause_name name = pause_name_of_counter(field_text(each, "about"));
-            const int64_t until = field_number(pauses_find(page->snapshot->pauses, &name), "until");
-
-            set(each, "latest_end", pause_has_end(until) ? json_null() : json_integer(until));
             set(each, "may_be_bypassed",
                 json_boolean(pause_may_be_bypassed(&name, page->snapshot->mail)));
             (void)json_array_append(page->holds, each);

@@ -29,7 +29,7 @@ class InACluster(page_test.Case):
                         node.status().get("mail", {}).get("limits", []))] == [(4210, 420000, 5)])
                 self.open(cluster)
                 self.see("h1[data-level=ok]", "^OK. 4,210 messages wait for google, about 7 min$")
-                self.see("#queues", "google Last refusal, .*“451 <b>” 5 of 5 connections 4,210 610 15% 5% 7 min 7 min "
+                self.see("#queues", "google Last refusal, .*“451 <b>” 5 of 5 connections 4,210 610 15% 5% 7m 7 min "
                                     ".*is not counted on mta1:")
                 self.see("#flows", "^google . queued .* 6,000 3,000 0 800 400 0 ")
                 label = "google: up to 4,210 queued, 610 sent a minute, 40 deferred a minute, 6 rejected a minute"

@@ -383,7 +383,7 @@ class OnASingleHost(Case):
         cluster, node = self.start(limits())
         self.assertEqual(node.ask("pause", "--from", "eve", "--for", "340d")[0], 0)
         self.open(cluster)
-        self.see("#holds", r"^PAUSED: --from eve until \d{4}-\d\d-\d\d \d\d:\d\d at the latest, by ")
+        self.see("#holds", r"^PAUSED: --from eve until \d{4}-\d\d-\d\d \d\d:\d\d, by ")
 
     def test_commands_stay_what_they_were(self) -> None:
         cluster, node = self.start('[limit "each"]\nhosts = *.example.org\ncount_per = host\nconnections = 9\n' + limits())
