@@ -102,6 +102,30 @@ def story_of_a_message(t):
         until_explained(t, waiting[0].queue_id, r"is not in the queue.*\[68]$")
 
 
+@site(*POSTFIX, short=POSTFIX)
+def login_behind_a_paused_address(t):
+    """An address has used up its quota, and is paused. After `resume`, a login's mail with that address leaves, and no other."""
+    t.receiver("mx.one.example", "one.example", message_s=0)
+    quota = t.limit(scope=False, per="sender", messages=(2, 3600))
+    t.options.nodes = 1
+    t.start(bridge=True, minimal_backoff_time="1h", queue_run_delay="1h", **login_settings(t.options.server))
+    t.until_arrived(t.send(to("one.example", 2, BOB)), "the quota is used up")
+
+    if t.with_slotshare:
+        typed(t, f"slotshare pause --from {BOB}")
+    of_address, of_login = t.send(to("one.example", 1, BOB)), t.send(to("one.example", 2, BOB), login=LOGIN)
+    if t.with_slotshare:
+        until_logged(t, of_address + of_login, "is paused")
+        typed(t, f"slotshare resume --from {BOB}")
+        until_logged(t, of_address, "the limit of 2/h is used up")
+    t.until_arrived(of_login, "the login's mail has arrived")
+    t.require(t.missing(of_address), "the address has passed its quota")
+
+    quota.messages = (9, 3600)
+    t.reload_limits()
+    t.finish()
+
+
 @site(*EXIM)
 def story_of_held_mail(t):
     """Exim holds the mail before routing, which logs no reason. The log gets one line for the quota, however often the queue runs."""

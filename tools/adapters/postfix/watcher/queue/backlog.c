@@ -18,9 +18,11 @@
 #include <string.h>
 
 #include "base/macros.h"
+#include "include/private/pauses.h"
 #include "tools/adapters/lib/service/events.h"
 #include "tools/adapters/postfix/watcher/base/problems.h"
 #include "tools/adapters/postfix/watcher/base/recent.h"
+#include "tools/adapters/postfix/watcher/base/segment.h"
 #include "tools/adapters/postfix/watcher/base/settings.h"
 
 enum {
@@ -266,6 +268,8 @@ static struct deferred *add_message(const char *queue_id, struct destination *de
     (void)snprintf(message->queue_id, sizeof message->queue_id, "%s", queue_id);
     message->noted_at = now;
     message->logged.cause = destination->cause;
+    message->is_under_address =
+        slotshare_private_address_pause_ms(segment.handle, destination->sender) > 0;
     message->is_settling = true;
     TAILQ_INSERT_TAIL(&settling, message, link);
 

@@ -24,6 +24,7 @@ struct deferred {
     unsigned recipients;
     bool is_settling; /**< Postfix may still have it in the active queue, so it is in no lane */
     bool is_listed;   /**< a listing has shown it */
+    bool is_under_address; /**< a pause has held it by its address (causes.h) */
     unsigned place_count;
     struct place place[]; /**< for the host that has refused it, and for each equal one */
 };

@@ -10,6 +10,7 @@
 #include "tools/adapters/postfix/watcher/base/problems.h"
 #include "tools/adapters/postfix/watcher/base/settings.h"
 #include "tools/adapters/postfix/watcher/queue/backlog.h"
+#include "tools/adapters/postfix/watcher/queue/flush.h"
 
 enum {
     /* 200 lines a second are below the 10,000 in 30 s at which journald drops Postfix's own. */
@@ -47,7 +48,15 @@ static bool has_lasting_cause(const struct deferred *message, struct route *rout
     return message->place_count > 0;
 }
 
-static void log_if_changed(struct deferred *message) {
+static void retry_to_find_sender(struct deferred *message) {
+    if (flush_has_room()) {
+        flush_message(message->queue_id);
+        backlog_remove(message);
+    }
+}
+
+/* This can remove the message. */
+static void look_at(struct deferred *message) {
     struct logged_cause *logged = &message->logged;
     struct route route;
     if (!has_lasting_cause(message, &route) || route.cause == logged->cause) {
@@ -55,6 +64,10 @@ static void log_if_changed(struct deferred *message) {
     }
 
     const bool is_closed = limits_find_closed(&route.limits) != NULL;
+    if (!is_closed && message->is_under_address) {
+        retry_to_find_sender(message);
+        return;
+    }
     if (!is_closed && now < logged->quiet_until) {
         return;
     }
@@ -83,8 +96,8 @@ void causes_log_changes(void) {
             return;
         }
 
-        log_if_changed(message);
         causes_unwatch(message);
         causes_watch(message);
+        look_at(message);
     }
 }

@@ -6,6 +6,9 @@
  * quota, and leave an hour later without a trace of that. The watcher therefore logs a line when a
  * deferred message has another *lasting cause* (limits_lasting_cause()) than its last line in the
  * log.
+ *
+ * Mail that a pause holds by its address is deferred under that name, which hides its sender. If
+ * the name's own quota is used up when the pause ends, only a retry shows whether that applies.
  */
 #include <stdint.h>
 
