@@ -36,8 +36,10 @@ const char *stops_verdict_on_pause(const json_t *pause) {
     if (stops_find_gap(pause, GAP_RELAY) != NULL) {
         return "NOT paused on this host: ";
     }
-    return stops_find_gap(pause, GAP_NO_ANSWER) != NULL ? "PERHAPS paused on this host: "
-                                                        : "PAUSED: ";
+    if (stops_find_gap(pause, GAP_NO_ANSWER) != NULL) {
+        return "PERHAPS paused on this host: ";
+    }
+    return stops_find_gap(pause, GAP_MEMBER) != NULL ? "NOT paused on all hosts: " : "PAUSED: ";
 }
 
 static void print_gaps(FILE *out, const json_t *gaps) {

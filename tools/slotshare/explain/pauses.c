@@ -47,6 +47,14 @@ static const json_t *find_gap_of_relay(const struct findings *facts, const json_
     return has_route && relays_name_is_domain(target->text) ? NULL : gap;
 }
 
+static void write_gap_of_member(FILE *line, const json_t *pause) {
+    const json_t *gap = stops_find_gap(pause, GAP_MEMBER);
+    if (gap != NULL) {
+        fprintf(line, "\nit is NOT paused on all hosts. %s:\t%s", field_text(gap, "text"),
+                field_text(gap, "command"));
+    }
+}
+
 bool explain_write_verdict_paused(FILE *line, const struct findings *facts) {
     const json_t *gap = NULL;
     bool is_paused = false;
@@ -71,6 +79,7 @@ bool explain_write_verdict_paused(FILE *line, const struct findings *facts) {
         struct limit_subject subject = explain_subject_of(facts, explain_decisive_limit(facts));
         subject.counter = field_text(pause, "counter");
         (void)limit_command_write_end(line, &subject, SLOTSHARE_REFUSAL_PAUSED);
+        write_gap_of_member(line, pause);
         is_paused = true;
     }
 

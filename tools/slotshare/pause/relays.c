@@ -287,8 +287,43 @@ void relays_add_gaps(const struct bridge_client *client, slotshare *handle, json
     free_pauses(&pauses);
 }
 
-static void add_gaps_of_host(const struct bridge_client *client, const struct snapshot *snapshot,
-                             json_t *listed) {
+/* A member names only the relay of all its mail. */
+static void add_gaps_of_member(const struct bridge_client *client, const json_t *member,
+                               const struct receiver_pauses *pauses) {
+    size_t i;
+    const json_t *way;
+
+    json_array_foreach(json_object_get(json_object_get(member, "pauses"), "ways"), i, way) {
+        const bool is_held = any_pause_holds(pauses, field_text(way, "relay"));
+        for (size_t k = 0; k < pauses->count && !is_held; k++) {
+            json_t *own = json_array();
+            relays_add_gap_of_member(client, way, &pauses->pause[k].target, own);
+
+            const json_t *gap = json_array_get(own, 0);
+            if (gap != NULL) {
+                answer_add_remark(pauses->pause[k].gaps, GAP_MEMBER,
+                                  json_incref(json_object_get(gap, "command")), "On %s, %s",
+                                  field_text(member, "name"), field_text(gap, "text"));
+            }
+            json_decref(own);
+        }
+    }
+}
+
+static void add_gaps_of_members(const struct bridge_client *client,
+                                const struct receiver_pauses *pauses) {
+    json_t *reply = bridge_ask_quietly(client->path, json_pack("{s:s}", "command", "pauses"));
+    size_t i;
+    const json_t *member;
+
+    json_array_foreach(json_object_get(reply, "members"), i, member) {
+        add_gaps_of_member(client, member, pauses);
+    }
+    json_decref(reply);
+}
+
+static void add_gaps_of_hosts(const struct bridge_client *client, const struct snapshot *snapshot,
+                              json_t *listed) {
     struct receiver_pauses pauses;
     read_pauses(snapshot->handle, &pauses);
     for (size_t i = 0; i < pauses.count; i++) {
@@ -299,6 +334,9 @@ static void add_gaps_of_host(const struct bridge_client *client, const struct sn
     json_t *ways = host_list_ways_of_sending(snapshot);
     for (size_t i = 0; i < json_array_size(ways); i++) {
         json_decref(add_gaps_of_way(client, json_array_get(ways, i), &pauses));
+    }
+    if (snapshot->segment.stat.clustered && snapshot->segment.stat.bridge_alive) {
+        add_gaps_of_members(client, &pauses);
     }
 
     json_decref(ways);
@@ -322,7 +360,7 @@ void relays_set_gaps_of_pauses(const struct bridge_client *client, json_t *pause
     struct segment_reader reader = {.name = client->name, .directory = client->directory};
     struct snapshot snapshot = {0};
     if (snapshot_read(&reader, &choice, &snapshot) == SLOTSHARE_OK) {
-        add_gaps_of_host(client, &snapshot, pauses);
+        add_gaps_of_hosts(client, &snapshot, pauses);
     }
     snapshot_free(&snapshot);
     segment_reader_close(&reader);
