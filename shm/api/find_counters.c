@@ -192,16 +192,24 @@ __attribute__((hot)) static int find_counters(slotshare *handle,
 bool recipients_can_never_fit_limit(const struct segment *segment,
                                     const struct ruleset_match *match, uint32_t recipients) {
     struct counter_setup setup;
-    if (!recipients_exceed_whole_limit(match, recipients)) {
+    if (!conf_counts_recipients(match->option) || match->observed || recipients <= 1) {
         return false;
     }
     if (!caps_get_counter_setup(segment, match->counter, &setup)) {
+        return recipients_exceed_whole_limit(match, recipients);
+    }
+
+    /* An operator can have lowered this counter alone. What a reply has lowered soon rises again.
+     */
+    const bool is_lowered = setup.throttled_limit != CAPS_NO_LIMIT && setup.reply[0] == '\0';
+    const int32_t lowered = caps_decode_limit(setup.throttled_limit);
+    if (is_lowered && lowered > 0 && recipients > (uint32_t)lowered) {
         return true;
     }
 
     const bool fits_higher_limit =
         setup.now.limit > match->limit && recipients <= (uint32_t)setup.now.limit;
-    return !fits_higher_limit;
+    return recipients_exceed_whole_limit(match, recipients) && !fits_higher_limit;
 }
 
 /* Refuse a message with more recipients than one of its limits ever admits. The refusal is

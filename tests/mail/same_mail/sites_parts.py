@@ -94,6 +94,32 @@ def parts_for_one_sender(t: Trial) -> None:
     t.finish()
 
 
+def parts_for_a_lowered_sender(t: Trial, nodes: int) -> None:
+    t.options.nodes = nodes
+    receiver_of(t)
+    t.limit(per="sender", scope=False, recipients=(200, 3600))
+    t.start(bridge=True)
+    await_output(t, f"slotshare override set 30 --sender {SENDER} --for 1d; echo status $?", "status 0")
+    (large,) = t.send([(SENDER, people(40))])
+    await_recipients(t, large, 30)
+    require_parts(t, OTHER, 40, [40])
+    t.require(sizes(t, large) == [30], f"the parts are {sizes(t, large)}")
+    command(t, f"slotshare override clear --sender {SENDER}")
+    t.finish()
+
+
+@site(*EXIM, *HARAKA, short=("exim-light", "haraka"))
+def parts_for_one_of_all_senders(t: Trial) -> None:
+    """An override lowers the limit of each sender for one of them. That cuts only this sender's mail."""
+    parts_for_a_lowered_sender(t, nodes=1)
+
+
+@site(*EXIM, *HARAKA)
+def parts_for_one_sender_of_a_cluster(t: Trial) -> None:
+    """The same on three hosts."""
+    parts_for_a_lowered_sender(t, nodes=3)
+
+
 @site(*EXIM, short=("exim-light",))
 def parts_of_several_batches(t: Trial) -> None:
     """Messages exceed both their sender's limit and max_rcpt. That defers no other mail to their host, and raises no warning."""
