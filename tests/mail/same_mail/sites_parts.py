@@ -14,6 +14,7 @@ from sites import ALL, EXIM, HARAKA, POSTFIX
 OTHER = "other@sender.example"
 FILTER = ("scan unix - - n - 4 smtp -o smtp_send_xforward_command=yes -o smtp_tls_security_level=none -o myhostname=scan.sender.example",
           "127.0.0.1:10024 inet n - n - - smtpd -o content_filter= -o smtpd_authorized_xforward_hosts=127.0.0.0/8")
+RETRY_RECORDS = "exim_dumpdb /var/spool/exim4 retry"
 NO_RETRIES = {"minimal_backoff_time": "1h", "maximal_backoff_time": "1h", "queue_run_delay": "1h"}
 
 
@@ -159,6 +160,32 @@ def parts_beside_a_dead_primary(t: Trial) -> None:
     for sent in bystanders:
         t.require("slotshare" not in (log := command(t, f"grep {sent.queue_id} /var/log/exim4/mainlog")), log)
     t.require(sizes(t, large) == [60, 10], f"the parts are {sizes(t, large)}")
+
+
+@site(*EXIM)
+def parts_beside_a_hanging_primary(t: Trial) -> None:
+    """One part times out at the primary MX host while the next one waits, and other mail tries that host. Exim then skips it."""
+    t.options.nodes = 1
+    t.mx("mx1.one.example", ["one.example"])
+    t.drop_syns(t.address("mx1.one.example"))
+    backup = t.receiver("mx2.one.example", "one.example", preference=20, message_s=0)
+    t.limit(per="sender", scope=False, recipients=(5, 3600))
+    t.start(bridge=True, connect_timeout=6)
+
+    backup.flowing.clear()
+    large = t.send([(SENDER, people(8))])
+    t.until("the first part has turned to the backup", lambda: t.ledger.sessions)
+    t.send([(OTHER, people(1))])
+    time.sleep(1)  # for its connection to begin
+    backup.flowing.set()
+    t.until("Exim has written the record", lambda: not t.with_slotshare or "mx1" in command(t, RETRY_RECORDS))
+    last, due = re.search(r"mx1.*\n\S+ \S+ +(\S+ \S+) +(\S+ \S+)", command(t, RETRY_RECORDS) or "mx1\n- - - - - -").groups()
+    t.require(last[:-len(":00")] != due[:-len(":00")], f"the primary has failed at {last}, and is tried again at {due}")
+
+    t.limits[0].recipients = 50, 3600
+    t.reload_limits()
+    t.until_arrived(large, "the rest has arrived")
+    t.finish()
 
 
 @site(*HARAKA)

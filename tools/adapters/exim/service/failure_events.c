@@ -67,6 +67,8 @@ static void note_host_error(struct service *service, const struct facts *facts,
     struct host_notes *notes = host_notes_of(facts->request.to.host);
     notes->has_failed = true;
     notes->cached.used_at = service_clock();
+    parent_record_name(find_parent_delivery_process(service, &facts->request), FAILED_HOST,
+                       facts->request.to.host);
 }
 
 static void note_deferred_recipient(struct envelope *envelope, const struct request *request) {

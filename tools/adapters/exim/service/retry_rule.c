@@ -83,14 +83,15 @@ static bool write_retry_rule_pattern(const struct parent *parent, FILE *out) {
     for (const struct name *name = parent->names; name != NULL; name = name->next) {
         /* Exim picks a rule by the name of a host, and so for all its addresses. */
         const bool is_of_host_error = name->kind == EXCUSED_HOST || name->kind == UNEXCUSED_HOST;
-        if (is_of_host_error && parent_has_name(parent, UNEXCUSED_HOST, name->text)) {
+        if (name->kind == FAILED_HOST ||
+            (is_of_host_error && parent_has_name(parent, UNEXCUSED_HOST, name->text))) {
             continue;
         }
 
         if (name->kind == POSTPONED_HOST) {
             /* If this host has deferred the content of another batch, the next delivery of this
              * message would skip the host (retry.c:244). */
-            if (is_plain_name(name->text) && !host_notes_of(name->text)->has_failed) {
+            if (is_plain_name(name->text) && !parent_has_name(parent, FAILED_HOST, name->text)) {
                 (void)fprintf(out, "*@%s : ", name->text);
             }
         } else if (!is_plain_name(name->text)) {
