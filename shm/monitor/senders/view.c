@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Make the JSON of sender_view.h.
+ * Make the JSON and the ranks of sender_view.h.
  *
  * A typed name can mean several senders, such as a login and a local user. Each is a *candidate*.
  * The view has those with the strongest evidence of being in use. If there is no evidence at all,
@@ -10,6 +10,7 @@
 
 #include <string.h>
 
+#include "base/invariant.h"
 #include "base/macros.h"
 #include "conf/base/local_user.h"
 #include "conf/base/name.h"
@@ -27,20 +28,16 @@
 enum { CANDIDATES_MAX = TYPED_SENDERS_MAX + 1 };
 _Static_assert(2 * CANDIDATES_MAX <= SENDER_QUERY_NAMES, "a query has two names of each");
 
-enum evidence {
-    EVIDENCE_NONE,
-    EVIDENCE_LISTED,         /* a limit or an override names it */
-    EVIDENCE_PAUSED_ADDRESS, /* mail waits under its address, with or without a login */
-    EVIDENCE_MAIL,
-};
-
 struct candidate {
     char sender[SLOTSHARE_SENDER_MAX + 1];  /* as the library names its mail: see local_user.h */
     char counted[SLOTSHARE_SENDER_MAX + 1]; /* as most limits count it */
     char number[SLOTSHARE_SENDER_MAX + 1];  /* as a limit that lists a user's number counts it */
     char domain[SLOTSHARE_SENDER_MAX + 1];  /* as count_per = sender_domain counts it */
     const char *envelope;                   /* by which a pause can hold it, too; "": none */
-    enum evidence evidence;
+    const struct typed_sender *typed;       /* NULL: it is of the list, and no name was typed */
+    enum sender_likelihood likelihood;
+    bool exists; /* as in struct ranked_sender */
+    bool mail_waits;
     json_t *out;
 };
 
@@ -108,7 +105,8 @@ static json_t *answer_json(const struct sender_survey *survey, json_t *senders) 
 
 /* ---- the candidates of a typed name ---- */
 
-static void add_candidate(struct candidates *all, const char *sender, const char *envelope) {
+static struct candidate *add_candidate(struct candidates *all, const char *sender,
+                                       const char *envelope) {
     struct candidate *new = &all->each[all->count++];
     const char *at_sign = strrchr(sender, '@');
     *new = (struct candidate){.envelope = envelope};
@@ -118,6 +116,7 @@ static void add_candidate(struct candidates *all, const char *sender, const char
     if (at_sign != NULL && at_sign != sender) {
         (void)snprintf(new->domain, sizeof new->domain, "*%s", at_sign);
     }
+    return new;
 }
 
 static bool is_user_here(const struct typed_sender *sender) {
@@ -131,16 +130,16 @@ static void list_candidates(const struct typed_name *typed, struct candidates *o
         if (!is_user_here(each)) {
             continue;
         }
-        add_candidate(out, each->here, "");
+        add_candidate(out, each->here, "")->typed = each;
 
         /* On another host, a typed number can be of a user without a name. */
         if (*typed->number == '\0' && strcmp(each->here, each->name) != 0) {
-            add_candidate(out, each->name, "");
+            add_candidate(out, each->name, "")->typed = each;
         }
     }
     for (const struct typed_sender *each = typed->sender; each < end; each++) {
         if (!is_user_here(each)) {
-            add_candidate(out, each->here, typed->envelope);
+            add_candidate(out, each->here, typed->envelope)->typed = each;
         }
     }
 }
@@ -241,7 +240,7 @@ static json_t *list_limits(const struct sender_survey *survey, struct candidate 
     for (const struct conf_limit *limit = conf->limit; limit < conf->limit + conf->limits;
          limit++) {
         if (limit_is_of_senders(limit) && lists_by_name(conf, limit, candidate)) {
-            candidate->evidence = EVIDENCE_LISTED;
+            candidate->likelihood = SENDER_LISTED;
         }
         if (!limit_applies(conf, limit, candidate)) {
             continue;
@@ -322,13 +321,13 @@ static json_t *remark_json(const struct sender_survey *survey, const struct cand
                 ? "no limit counts this domain as a whole"
                 : "no limit for senders applies to this name, so its mail is not counted");
     }
-    if (candidate->evidence >= EVIDENCE_PAUSED_ADDRESS) {
+    if (candidate->likelihood >= SENDER_SEEN) {
         return json_null();
     }
     if (!has_own_limit) {
         return json_string("no limit counts this name by itself, so its own mail is not known");
     }
-    if (candidate->evidence == EVIDENCE_LISTED || json_array_size(survey->gaps) > 0) {
+    if (candidate->likelihood == SENDER_LISTED || json_array_size(survey->gaps) > 0) {
         return json_string("no mail of this name is known to count now");
     }
     if (*candidate->envelope != '\0') {
@@ -377,20 +376,23 @@ static void describe_candidate(const struct sender_survey *survey, struct candid
             has_mail |= field_number(limit, "used") > 0;
         }
         if (has_override(survey, field_text(limit, "counter"))) {
-            candidate->evidence = EVIDENCE_LISTED;
+            candidate->likelihood = SENDER_LISTED;
         }
     }
     if (has_mail) {
-        candidate->evidence = EVIDENCE_MAIL;
+        candidate->likelihood = SENDER_HAS_MAIL;
     } else if (waits_by_address) {
-        candidate->evidence = EVIDENCE_PAUSED_ADDRESS;
+        candidate->likelihood = SENDER_SEEN;
     }
 
+    const bool is_known = candidate->likelihood >= SENDER_LISTED || has_own_pause(pauses);
+    candidate->exists |= is_known;
+    candidate->mail_waits = has_queue;
     candidate->out = sender_json(candidate->counted, limits);
     /* clang-format off */
     (void)json_object_update_new(candidate->out, json_pack("{s:b, s:b, s:o, s:o, s:o, s:o*}",
         "seen", has_mail || waits_by_address,
-        "known", candidate->evidence != EVIDENCE_NONE || has_own_pause(pauses),
+        "known", is_known,
         "remark", remark_json(survey, candidate, has_own_limit),
         "pauses", pauses,
         "queue", queue,
@@ -419,51 +421,124 @@ static bool repeats_chosen(const json_t *chosen, const struct candidate *candida
     return true;
 }
 
+static enum sender_likelihood likelihood_by_form(const struct sender_survey *survey,
+                                                 const struct typed_name *typed,
+                                                 const struct typed_sender *sender) {
+    if (sender->is_unlikely) {
+        const bool has_other_hosts = survey->snapshot.segment.stat.clustered;
+        return sender->kind == SENDER_USER && !has_other_hosts ? SENDER_UNLIKELY : SENDER_POSSIBLE;
+    }
+
+    /* Each login has an address, and anybody can send with that. */
+    const bool is_twin = sender->kind == SENDER_ADDRESS && *typed->login != '\0';
+    return is_twin && !typed->is_by_address ? SENDER_POSSIBLE : SENDER_LIKELY;
+}
+
 /* Choose among the candidates, and release the others. */
-static json_t *choose_candidates(struct candidates *all) {
+static json_t *choose_candidates(const struct sender_survey *survey, const struct typed_name *typed,
+                                 struct candidates *all) {
     json_t *chosen = json_array();
-    enum evidence strongest = EVIDENCE_NONE;
+    enum sender_likelihood highest = SENDER_UNLIKELY;
 
     for (size_t i = 0; i < all->count; i++) {
-        strongest = MAX(strongest, all->each[i].evidence);
+        highest = MAX(highest, all->each[i].likelihood);
     }
     for (size_t i = 0; i < all->count; i++) {
-        const struct candidate *each = &all->each[i];
-        const bool is_meant = strongest == EVIDENCE_NONE ? i == 0 : each->evidence == strongest;
+        struct candidate *each = &all->each[i];
+        const bool is_meant = highest < SENDER_LISTED ? i == 0 : each->likelihood == highest;
         if (is_meant && !repeats_chosen(chosen, each)) {
             (void)json_array_append(chosen, each->out);
+        } else {
+            each->likelihood = likelihood_by_form(survey, typed, each->typed);
         }
         json_decref(each->out);
     }
     return chosen;
 }
 
+/* Call it before the bridge is asked, while the ranking has only counters that exist. */
+static bool is_user_or_has_counter(const struct sender_ranking *ranking,
+                                   const struct candidate *candidate) {
+    for (size_t i = 0; i < ranking->count; i++) {
+        const char *sender = ranking->row[i].sender;
+        if (strcmp(sender, candidate->counted) == 0 || strcmp(sender, candidate->number) == 0) {
+            return true;
+        }
+    }
+    return *candidate->number != '\0' && !sender_is_unused_number(candidate->number);
+}
+
+/* @param all  gets the candidates, also after an error. @return as sender_view_json() */
+static json_t *weigh_candidates(const struct sender_source *source, const struct typed_name *typed,
+                                struct candidates *all, char *error, size_t size) {
+    struct sender_survey survey;
+    json_t *answer = NULL;
+
+    list_candidates(typed, all);
+    (void)snprintf(error, size, "out of memory");
+    const bool is_read =
+        sender_survey_begin(&survey, source, query_of_candidates(all), error, size);
+    for (struct candidate *each = all->each; each < all->each + all->count; each++) {
+        each->likelihood = likelihood_by_form(&survey, typed, each->typed);
+        each->exists = is_user_or_has_counter(&survey.ranking, each);
+    }
+
+    if (is_read) {
+        json_t *counters = name_counters_of_candidates(survey.conf, all);
+        sender_survey_ask_bridge(&survey, counters);
+        json_decref(counters);
+
+        for (size_t i = 0; i < all->count; i++) {
+            describe_candidate(&survey, &all->each[i]);
+        }
+        answer = answer_json(&survey, choose_candidates(&survey, typed, all));
+    }
+    sender_survey_end(&survey);
+    return answer;
+}
+
 json_t *sender_view_json(const struct sender_source *source, const char *typed_name, char *error,
                          size_t size) {
     struct typed_name typed;
     struct candidates all = {.count = 0};
-    struct sender_survey survey;
-    json_t *answer = NULL;
 
     if (!typed_name_read_sender(typed_name, &typed)) {
         (void)snprintf(error, size, "this is not the name of a sender, nor *@DOMAIN");
         return NULL;
     }
-    list_candidates(&typed, &all);
+    return weigh_candidates(source, &typed, &all, error, size);
+}
 
-    (void)snprintf(error, size, "out of memory");
-    if (sender_survey_begin(&survey, source, query_of_candidates(&all), error, size)) {
-        json_t *counters = name_counters_of_candidates(survey.conf, &all);
-        sender_survey_ask_bridge(&survey, counters);
-        json_decref(counters);
+/* ---- the ranks ---- */
 
-        for (size_t i = 0; i < all.count; i++) {
-            describe_candidate(&survey, &all.each[i]);
-        }
-        answer = answer_json(&survey, choose_candidates(&all));
+static bool is_likelier(const struct candidate *one, const struct candidate *other) {
+    if (one->likelihood != other->likelihood) {
+        return one->likelihood > other->likelihood;
     }
-    sender_survey_end(&survey);
-    return answer;
+    return one->mail_waits && !other->mail_waits;
+}
+
+void sender_view_rank(const struct sender_source *source, const struct typed_name *typed,
+                      struct ranked_sender out[TYPED_SENDERS_MAX]) {
+    struct candidates all = {.count = 0};
+    bool is_ranked[TYPED_SENDERS_MAX] = {false};
+    char ignored[1];
+
+    json_decref(weigh_candidates(source, typed, &all, ignored, sizeof ignored));
+
+    /* A selection sort. A user's number has two candidates, of which the likelier one counts. */
+    for (size_t rank = 0; rank < typed->senders; rank++) {
+        const struct candidate *best = NULL;
+        for (const struct candidate *each = all.each; each < all.each + all.count; each++) {
+            if (!is_ranked[each->typed - typed->sender] &&
+                (best == NULL || is_likelier(each, best))) {
+                best = each;
+            }
+        }
+        INVARIANT(best != NULL);
+        is_ranked[best->typed - typed->sender] = true;
+        out[rank] = (struct ranked_sender){best->typed, best->likelihood, best->exists};
+    }
 }
 
 /* ---- the list ---- */
@@ -490,7 +565,7 @@ static json_t *query_of_search(const char *find) {
 static json_t *name_counters_of_ranked(const struct sender_survey *survey, size_t rank) {
     struct candidates one = {.count = 0};
 
-    add_candidate(&one, survey->ranking.row[rank].sender, /* envelope = */ "");
+    (void)add_candidate(&one, survey->ranking.row[rank].sender, /* envelope = */ "");
     return name_counters_of_candidates(survey->conf, &one);
 }
 

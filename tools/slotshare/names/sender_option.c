@@ -357,8 +357,8 @@ static const struct conf_limit *choose_limit(const struct search *search,
 /* What sender_list_meant() chooses by. */
 struct choice {
     struct search search;
-    json_t *view; /* the senders that `slotshare sender` shows */
     struct typed_name typed;
+    struct ranked_sender ranked[TYPED_SENDERS_MAX];
 };
 
 static void append_sender(struct sender_list *list, const char *sender) {
@@ -387,26 +387,6 @@ static void list_overridden_senders(const struct choice *choice, struct sender_l
     conf_changes_free(&changes);
 }
 
-/* How likely it is that a name means a sender. */
-enum likelihood { UNLIKELY, POSSIBLE, LIKELY, KNOWN, SEEN };
-
-static enum likelihood likelihood_of(const struct choice *choice,
-                                     const struct typed_sender *sender) {
-    const json_t *shown = field_find(choice->view, "sender", sender_forms(sender->here).counted);
-
-    if (field_is_true(shown, "known")) {
-        return field_is_true(shown, "seen") ? SEEN : KNOWN;
-    }
-    if (sender->is_unlikely) {
-        return sender->kind == SENDER_USER && choice->search.client->is_single_host ? UNLIKELY
-                                                                                    : POSSIBLE;
-    }
-
-    /* Each login has an address, and anybody can send with that. */
-    const bool is_twin = sender->kind == SENDER_ADDRESS && *choice->typed.login != '\0';
-    return is_twin && !choice->typed.is_by_address ? POSSIBLE : LIKELY;
-}
-
 static bool is_listed(const struct conf *conf, const char *sender) {
     for (size_t i = 0; i < conf->selectors; i++) {
         if (strcmp(conf->selector[i].name, sender) == 0) {
@@ -418,33 +398,34 @@ static bool is_listed(const struct conf *conf, const char *sender) {
 
 /* A raise is for one kind of sender: the likeliest, and a login before its address. Remove the
  * others from `meant`. @return false, after a message: a login and a local user are as likely */
-static bool choose_for_raise(const struct choice *choice, const struct typed_sender *meant[],
+static bool choose_for_raise(const struct choice *choice, struct ranked_sender meant[],
                              size_t *count) {
-    const struct typed_sender *best = meant[0];
-    for (size_t i = 1; i < *count; i++) {
-        if (likelihood_of(choice, meant[i]) > likelihood_of(choice, best)) {
-            best = meant[i];
+    const enum sender_likelihood highest = meant[0].likelihood;
+    const struct typed_sender *best = meant[0].sender;
+    for (size_t i = 1; i < *count && best->kind != SENDER_LOGIN; i++) {
+        if (meant[i].likelihood == highest && meant[i].sender->kind == SENDER_LOGIN) {
+            best = meant[i].sender;
         }
     }
 
-    const enum likelihood highest = likelihood_of(choice, best);
-    const enum likelihood needed = highest == KNOWN ? LIKELY : highest; /* of each spelling */
+    /* What a spelling needs, to be raised with the best one. */
+    const enum sender_likelihood needed = highest == SENDER_LISTED ? SENDER_LIKELY : highest;
     size_t kept = 0;
     for (size_t i = 0; i < *count; i++) {
-        const enum likelihood likelihood = likelihood_of(choice, meant[i]);
-        if (meant[i]->kind == best->kind && likelihood >= needed) {
+        const struct typed_sender *sender = meant[i].sender;
+        if (sender->kind == best->kind && meant[i].likelihood >= needed) {
             meant[kept++] = meant[i];
-        } else if (meant[i]->kind == SENDER_USER && likelihood == highest) {
+        } else if (sender->kind == SENDER_USER && meant[i].likelihood == highest) {
             print_line(stderr,
                        "%s: %s fits a login and a local user, so nothing has changed. Write "
                        "--sender " TYPED_LOGIN "%s or --sender %s",
                        choice->search.client->program, choice->typed.text, best->name,
-                       meant[i]->name);
+                       sender->name);
             return false;
-        } else if (highest < SEEN && strcmp(meant[i]->name, choice->typed.other) == 0 &&
-                   meant[i]->kind == SENDER_ADDRESS) {
+        } else if (highest < SENDER_SEEN && strcmp(sender->name, choice->typed.other) == 0 &&
+                   sender->kind == SENDER_ADDRESS) {
             print_line(stderr, "note: this raises only the login. Its address counts as %s",
-                       meant[i]->name);
+                       sender->name);
         }
     }
     *count = kept;
@@ -456,23 +437,25 @@ static bool choose_for_raise(const struct choice *choice, const struct typed_sen
 static bool list_limited_senders(const struct choice *choice, int64_t new_limit,
                                  struct sender_list *out) {
     const struct typed_name *typed = &choice->typed;
-    const struct typed_sender *meant[TYPED_SENDERS_MAX];
-    const struct conf_limit *previous = NULL;
+    const enum sender_likelihood needed = out->is_unseen ? SENDER_POSSIBLE : SENDER_LIKELY;
+    struct ranked_sender meant[TYPED_SENDERS_MAX];
+    const struct conf_limit *dedicated = NULL;
     size_t count = 0;
     bool raises = false;
 
-    for (const struct typed_sender *each = typed->sender; each < typed->sender + typed->senders;
-         each++) {
-        const struct conf_limit *limit = find_own_limits(&choice->search, each).best;
-        if (limit == NULL || (limit == previous && !conf_counts_per_sender(limit))) {
+    for (size_t i = 0; i < typed->senders; i++) {
+        const struct ranked_sender *each = &choice->ranked[i];
+        const struct conf_limit *limit = find_own_limits(&choice->search, each->sender).best;
+        if (limit == NULL || limit == dedicated) {
             continue; /* the spellings of a sender share its dedicated limit */
         }
+        if (!conf_counts_per_sender(limit)) {
+            dedicated = limit;
+        }
 
-        previous = limit;
-        out->other_has_limit |= strcmp(each->name, typed->other) == 0;
-        if (likelihood_of(choice, each) >= (out->is_unseen ? POSSIBLE : LIKELY) ||
-            is_listed(choice->search.conf, each->name)) {
-            meant[count++] = each;
+        out->other_has_limit |= strcmp(each->sender->name, typed->other) == 0;
+        if (each->likelihood >= needed || is_listed(choice->search.conf, each->sender->name)) {
+            meant[count++] = *each;
             raises |= limit_is_lower(conf_limit_during_open_hours(choice->search.conf, limit),
                                      (int32_t)new_limit);
         }
@@ -481,8 +464,8 @@ static bool list_limited_senders(const struct choice *choice, int64_t new_limit,
     if (raises && !choose_for_raise(choice, meant, &count)) {
         return false;
     }
-    for (size_t i = 0; i < count && (count > 1 || meant[0] != typed->sender); i++) {
-        append_sender(out, meant[i]->name);
+    for (size_t i = 0; i < count && (count > 1 || meant[0].sender != typed->sender); i++) {
+        append_sender(out, meant[i].sender->name);
     }
     return true;
 }
@@ -493,7 +476,6 @@ int sender_list_meant(const struct bridge_client *client, const char *text, bool
     const struct segment_location place = {client->name, client->directory, .read_only = true};
     const struct sender_source source = {client->name, client->directory};
     struct choice choice = {.search = {.client = client, .names = names, .action = SENDER_STOP}};
-    char ignored[1];
 
     *out = (struct sender_list){.count = 0};
     if (!typed_name_read_sender(text, &choice.typed) ||
@@ -507,13 +489,11 @@ int sender_list_meant(const struct bridge_client *client, const char *text, bool
 
     bool is_chosen = true;
     if (out->count == 0) {
-        json_t *view = sender_view_json(&source, text, ignored, sizeof ignored);
-        choice.view = json_object_get(view, "senders");
+        sender_view_rank(&source, &choice.typed, choice.ranked);
         choice.search.conf = slotshare_private_read_config(choice.search.handle);
-        out->is_unseen = !clears && !field_is_true(json_array_get(choice.view, 0), "seen");
+        out->is_unseen = !clears && choice.ranked[0].likelihood < SENDER_SEEN;
         is_chosen = choice.search.conf == NULL || list_limited_senders(&choice, new_limit, out);
         conf_free(choice.search.conf);
-        json_decref(view);
     }
     slotshare_close(choice.search.handle);
     return is_chosen ? EX_OK : EX_CONFIG;
