@@ -11,6 +11,8 @@
 #include "tools/slotshare/base/commands.h"
 #include "tools/slotshare/host/bridge_client.h"
 #include "tools/slotshare/names/sender_option.h"
+#include "tools/slotshare/override/override_sender_limit.h"
+#include "tools/slotshare/override/override_senders.h"
 
 /* What the names of a command select. With 'clear --all', the names are validated in the same
  * way, but the change ignores them: see names_to_change(). */

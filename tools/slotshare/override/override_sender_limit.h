@@ -1,0 +1,33 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/** slotshare override --sender: the limit that counts a sender by itself. */
+#include "conf/check/typed_name.h"
+#include "tools/slotshare/base/commands.h"
+#include "tools/slotshare/host/bridge_client.h"
+
+/** The names of one sender's counter, for struct slotshare_section. */
+struct sender_counter {
+    char identity[SLOTSHARE_BINDING_MAX + 1], limit[SLOTSHARE_BINDING_MAX + 1];
+    char counter[SLOTSHARE_COUNTER_MAX + 1]; /**< "": not known, or a whole section is meant */
+};
+
+/** What an override does. To stop mail or to clear, any one of several limits serves. */
+enum sender_action { SENDER_STOP, SENDER_SLOW, SENDER_CLEAR };
+
+/**
+ * Complete the names of an override with the [limit] and the rate that count this sender by itself:
+ * one of its counters, or a whole section that lists no other sender. If the limits cannot be read,
+ * the names must have the limit and the rate already, and those stay as they were typed.
+ *
+ * @param sender  as typed; *@DOMAIN for count_per = sender_domain
+ * @param is_unseen  as in struct sender_list: warn if the name cannot be right
+ * @param names   those that are set narrow the search; afterwards, they point into `found`
+ */
+int sender_find_counter(const struct command *self, const struct bridge_client *client,
+                        const char *sender, enum sender_action action, bool is_unseen,
+                        struct slotshare_section *names, struct sender_counter *found);
+
+/** Return the limit in which sender_find_counter() would stop a sender; NULL: there is none. */
+const struct conf_limit *sender_find_own_limit(slotshare *handle, struct conf *conf,
+                                               const struct slotshare_section *names,
+                                               const struct typed_sender *sender);
