@@ -113,14 +113,40 @@ static enum limit_reach choose_names(const struct name_parts *counter,
     return LIMIT_REACH_SECTION;
 }
 
-static void write_names(FILE *out, struct slotshare_section names, enum conf_option option) {
-    if (are_same_names(&names, &(struct slotshare_section){0})) {
+static const char *rate_of(enum conf_option option) {
+    return conf_is_rate_limit(option) ? name_option[option].unit : NULL;
+}
+
+void limit_command_write(FILE *out, const struct override_command *command, const char *name,
+                         const char *directory) {
+    fputs(command->number != NULL ? "slotshare override set" : "slotshare override clear", out);
+    if (are_same_names(&command->names, &(struct slotshare_section){0})) {
         suggested_command_write_option(out, "scope", "global");
     }
-    if (conf_is_rate_limit(option)) {
-        names.rate = name_option[option].unit;
+    suggested_command_write_section(out, &command->names);
+
+    if (command->number != NULL) {
+        fprintf(out, " %s", command->number);
     }
-    suggested_command_write_section(out, &names);
+    suggested_command_write_option(out, "for", command->duration);
+    fputs(command->says_connections ? " --connections" : "", out);
+    suggested_command_write_option(out, "reason", command->reason);
+    suggested_command_write_segment(out, name, directory);
+}
+
+void limit_command_write_pause(FILE *out, enum pause_kind kind, const char *value, const char *name,
+                               const char *directory) {
+    char host[SLOTSHARE_DOMAIN_MAX + sizeof "."];
+
+    /* `pause` takes a name without a dot for a provider. */
+    if (kind == PAUSE_TO && strpbrk(value, ".:") == NULL) {
+        (void)snprintf(host, sizeof host, "%s.", value);
+        value = host;
+    }
+
+    fputs(kind == PAUSE_ALL ? "slotshare pause --all-mail" : "slotshare pause", out);
+    suggested_command_write_option(out, kind == PAUSE_FROM ? "from" : "to", value);
+    suggested_command_write_segment(out, name, directory);
 }
 
 /* A number alone is refused for a section that has only a rate. The file can have such a section
@@ -160,11 +186,13 @@ enum limit_reach limit_command_write_set(FILE *out, const struct limit_subject *
 
     const enum limit_reach reach = choose_names(&counter, subject->detail, direction, &names);
     if (reach != LIMIT_REACH_NONE) {
-        fputs("slotshare override set", out);
-        write_names(out, names, counter.option);
-        fprintf(out, " %s --for %s%s", number, duration,
-                needs_unit(&counter, &names, subject->detail) ? " --connections" : "");
-        suggested_command_write_segment(out, subject->name, subject->directory);
+        names.rate = rate_of(counter.option);
+        const struct override_command command = {.names = names,
+                                                 .number = number,
+                                                 .duration = duration,
+                                                 .says_connections =
+                                                     needs_unit(&counter, &names, subject->detail)};
+        limit_command_write(out, &command, subject->name, subject->directory);
     }
     return reach;
 }
@@ -182,9 +210,10 @@ static bool write_clear(FILE *out, const struct limit_subject *subject) {
         return false;
     }
 
-    fputs("slotshare override clear", out);
-    write_names(out, is_of_counter ? names_of_counter(&counter) : names_of_section(detail),
-                counter.option);
+    struct override_command command = {.names = is_of_counter ? names_of_counter(&counter)
+                                                              : names_of_section(detail)};
+    command.names.rate = rate_of(counter.option);
+    limit_command_write(out, &command, subject->name, subject->directory);
     return true;
 }
 
@@ -196,8 +225,8 @@ bool limit_command_write_end(FILE *out, const struct limit_subject *subject,
         pause_write_command(out, "resume", &pause);
     } else if (refusal == SLOTSHARE_REFUSAL_DRAINED) {
         fputs("slotshare resume", out);
-    } else if (!write_clear(out, subject)) {
-        return false;
+    } else {
+        return write_clear(out, subject);
     }
 
     suggested_command_write_segment(out, subject->name, subject->directory);

@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * Make the commands that change a limit, and that end an override, a pause or a drain. The commands
- * and the status page only show these, so that each of them works when it is pasted into a shell.
+ * Make the commands that change a limit or pause mail, and that end an override, a pause or a
+ * drain. The commands and the status page only show these, so that each of them works when it is
+ * pasted into a shell.
  */
 #include <jansson.h>
 #include <stdbool.h>
@@ -10,8 +11,28 @@
 
 #include <slotshare/slotshare.h>
 
+#include "conf/overrides/pause_name.h"
+
 /** Stands for the number that the operator fills in. */
 #define LIMIT_COMMAND_NUMBER "NUMBER"
+
+/** A command `slotshare override`. A text that is NULL is left out. */
+struct override_command {
+    struct slotshare_section names; /**< without any but the rate: [global] */
+    const char *number;             /**< it is not quoted; NULL: the command is 'clear' */
+    const char *duration, *reason;
+    bool says_connections; /**< it has --connections */
+};
+
+/** Write a command such as "slotshare override set --limit google 5 --for 1h".
+ * @param name, directory  of the segment; NULL: the default */
+void limit_command_write(FILE *out, const struct override_command *command, const char *name,
+                         const char *directory);
+
+/** Write a command such as "slotshare pause --from bob".
+ * @param value  a sender, or a domain or host, but no provider; NULL with PAUSE_ALL */
+void limit_command_write_pause(FILE *out, enum pause_kind kind, const char *value, const char *name,
+                               const char *directory);
 
 /** The limit that a command is about. */
 struct limit_subject {
@@ -34,8 +55,7 @@ enum limit_reach {
 enum limit_reach limit_command_reach(const struct limit_subject *subject,
                                      enum limit_direction direction);
 
-/** Write a command such as "slotshare override set --limit google 5 --for 1h". With
- * LIMIT_REACH_NONE, write nothing. `number` and `duration` are not quoted. */
+/** Write the command that sets the limit of a counter. With LIMIT_REACH_NONE, write nothing. */
 enum limit_reach limit_command_write_set(FILE *out, const struct limit_subject *subject,
                                          enum limit_direction direction, const char *number,
                                          const char *duration);

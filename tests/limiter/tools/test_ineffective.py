@@ -77,6 +77,22 @@ class Ineffective(Case):
         self.assertNotIn("warning", self.warnings(*command.split()[1:]))
         self.assertEqual(self.call(SLOTSHARE, "run", "--domain", RELAY, "--host", RELAY, "--wait", "0", "true")[0], FULL)
 
+    def test_both_advised_stops_work_for_a_relay_without_a_dot_and_name_the_segment(self):
+        self.postconf("[mailhub]")
+        self.make_segment(PARTNER)
+        self.warnings("run", "--name", "other", "--config", self.config(PARTNER), "--host", "unlimited.example", "true")
+
+        def leaves(*segment):
+            return self.call(SLOTSHARE, "run", *segment, "--domain", "mailhub", "--host", "mailhub", "--wait", "0", "true")[0] != FULL
+
+        advice = advised(self.warnings("override", "set", "0", "--name", "other", "--domain", "a.example", "--for", "1h"))
+        for stop, end in ("pause", ("resume", "--to", "mailhub.")), ("override", ("override", "clear", "--domain", "mailhub")):
+            with self.subTest(stop):
+                self.assertTrue(leaves("--name", "other"))
+                self.call(SLOTSHARE, *re.search(f"(?m)^slotshare ({stop} .*)", advice)[1].split())
+                self.assertEqual((leaves("--name", "other"), leaves()), (False, True))
+                self.call(SLOTSHARE, *end, "--name", "other")
+
     def test_check_names_only_rate_delays_that_are_not_0(self):
         self.postconf("\nslow_destination_rate_delay = 5s\nsmtp_transport_rate_delay = 0s")
         self.assertEqual(advised(self.warnings("check", self.config(PARTNER))),

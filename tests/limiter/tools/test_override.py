@@ -88,7 +88,7 @@ class Override(Case):
         file = self.config('[limit "rate"]\ndomains = a.test\nmessage_rate = 300/min\n'
                            '[limit "both"]\ndomains = b.test\nmessage_rate = 300/min\nconnections = 5\n')
         self.assertEqual(self.take("--config", file, *NAMES), 0)
-        self.assertIn("    slotshare override set 10 --limit rate --rate messages --for 1h\n",
+        self.assertIn("    slotshare override set --limit rate --rate messages 10 --for 1h\n",
                       self.call(SLOTSHARE, "override", "set", "10", "--limit", "rate", "--for", "1h")[2])
         self.assertNotIn("--rate", self.done("set", "10", "--limit", "rate", "--rate", "messages", "--for", "1h"))
         self.assertEqual([c["limit"] for c in self.explain("--domain", "a.test")["counters"]], [-1, 10])  # connections, messages

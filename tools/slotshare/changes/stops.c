@@ -203,11 +203,17 @@ bool stops_print_servers_that_are_off(FILE *out, const char *before,
     return has_any;
 }
 
-void stops_print_pause_command(FILE *out, const struct bridge_client *client, const char *option,
+void stops_print_pause_command(FILE *out, const struct bridge_client *client, enum pause_kind kind,
                                const char *value) {
-    fputs("    slotshare pause", out);
-    suggested_command_write_option(out, option, value);
-    suggested_command_write_segment(out, client->name, client->directory);
+    fputs("    ", out);
+    limit_command_write_pause(out, kind, value, client->name, client->directory);
+    fputc('\n', out);
+}
+
+void stops_print_override_command(FILE *out, const struct bridge_client *client,
+                                  const struct override_command *command) {
+    fputs("    ", out);
+    limit_command_write(out, command, client->name, client->directory);
     fputc('\n', out);
 }
 

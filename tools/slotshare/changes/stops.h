@@ -7,6 +7,7 @@
 #include <stdio.h>
 
 #include "conf/conf.h"
+#include "shm/monitor/limit_command.h"
 #include "shm/monitor/snapshot.h"
 #include "tools/slotshare/host/bridge_client.h"
 
@@ -50,9 +51,13 @@ bool stops_print_summary(FILE *out, const struct stops *stops);
 bool stops_print_servers_that_are_off(FILE *out, const char *before,
                                       const struct snapshot *snapshot);
 
-/** Print `slotshare pause` with this option as an indented line. */
-void stops_print_pause_command(FILE *out, const struct bridge_client *client, const char *option,
+/** Print the command of limit_command_write_pause() as an indented line. */
+void stops_print_pause_command(FILE *out, const struct bridge_client *client, enum pause_kind kind,
                                const char *value);
+
+/** The same with that of limit_command_write(). */
+void stops_print_override_command(FILE *out, const struct bridge_client *client,
+                                  const struct override_command *command);
 
 /** `slotshare __stops`: list what holds this host's mail, for the commands that are scripts.
  * @return the exit status */

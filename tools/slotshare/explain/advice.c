@@ -90,10 +90,9 @@ static void write_command_to_raise(FILE *line, const struct findings *facts,
     }
 
     if (is_of_sender && name_split_counter(limit->counter, &name)) {
-        fputs("\nto stop this sender:\tslotshare pause", line);
-        suggested_command_write_option(line, "from",
-                                       identity_split(name.connection.binding).sender);
-        explain_write_segment_options(line, facts);
+        fputs("\nto stop this sender:\t", line);
+        limit_command_write_pause(line, PAUSE_FROM, identity_split(name.connection.binding).sender,
+                                  subject.name, subject.directory);
     }
 }
 

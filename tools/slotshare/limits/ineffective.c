@@ -20,11 +20,11 @@
 #include <strings.h>
 
 #include "conf/base/parser.h"
-#include "shm/monitor/suggested_command.h"
 #include "shm/util/json_fields.h"
 #include "tools/slotshare/adapters/adapters.h"
 #include "tools/slotshare/adapters/routes.h"
 #include "tools/slotshare/base/commands.h"
+#include "tools/slotshare/changes/stops.h"
 
 /* Return whether this host's mail server uses the segment. One in a private directory is not the
  * mail server's, unless MAIL_CONFIG names a private Postfix, too. */
@@ -249,7 +249,8 @@ static const struct conf_limit *find_overridden_limit(const struct conf *conf,
     return limit;
 }
 
-void warn_of_ineffective_override(const struct conf *conf, const struct conf_override *override,
+void warn_of_ineffective_override(const struct bridge_client *client, const struct conf *conf,
+                                  const struct conf_override *override,
                                   const struct slotshare_section *names) {
     struct relay relay;
     if (conf == NULL || !concerns_mail_server() || !find_hiding_relay(&relay)) {
@@ -267,11 +268,11 @@ void warn_of_ineffective_override(const struct conf *conf, const struct conf_ove
 
     warn_of_relay(conf, &relay, "this override");
     if (override->limit == 0) {
-        fputs("  To stop all mail through the relay, type either:\n    slotshare pause", stderr);
-        suggested_command_write_option(stderr, "to", relay.name);
-        fputs("\n    slotshare override set 0", stderr);
-        suggested_command_write_option(stderr, "domain", relay.name);
-        fputs(" --for 1h\n", stderr);
+        const struct override_command stop = {
+            .names.domain = relay.name, .number = "0", .duration = "1h"};
+        fputs("  To stop all mail through the relay, type either:\n", stderr);
+        stops_print_pause_command(stderr, client, PAUSE_TO, relay.name);
+        stops_print_override_command(stderr, client, &stop);
     }
 }
 

@@ -7,11 +7,13 @@
  */
 #include "conf/conf.h"
 #include "tools/slotshare/adapters/routes.h"
+#include "tools/slotshare/host/bridge_client.h"
 
 void warn_of_ineffective_limits(const struct conf *conf);
 
 /** @param names  as typed, because they can narrow a [limit] to one receiver */
-void warn_of_ineffective_override(const struct conf *conf, const struct conf_override *override,
+void warn_of_ineffective_override(const struct bridge_client *client, const struct conf *conf,
+                                  const struct conf_override *override,
                                   const struct slotshare_section *names);
 
 /** Return whether a mail server of this host certainly sends all mail of a section through *relay,

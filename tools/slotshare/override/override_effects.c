@@ -20,7 +20,6 @@
 #include "conf/base/sender.h"
 #include "conf/base/value.h"
 #include "conf/check/typed_name.h"
-#include "shm/monitor/suggested_command.h"
 #include "tools/slotshare/changes/override_list.h"
 #include "tools/slotshare/changes/stops.h"
 #include "tools/slotshare/host/bridge_change.h"
@@ -54,8 +53,9 @@ static void print_unaffected_mail(const struct bridge_client *client, const stru
     printf("this does not apply to mail that has a section of its own: %s%s",
            text_make_printable(first_section), count > 1 ? " and others" : "");
     if (override->limit == 0) {
-        fputs(". To stop all mail: slotshare pause --all-mail", stdout);
-        suggested_command_write_segment(stdout, client->name, client->directory);
+        fputs(". To stop all mail: ", stdout);
+        limit_command_write_pause(stdout, PAUSE_ALL, /* value = */ NULL, client->name,
+                                  client->directory);
     }
     putchar('\n');
 }
@@ -81,18 +81,16 @@ static enum conf_option find_only_rate(const struct conf *conf, struct conf_limi
 }
 
 /* Print the operator's command again, for the open connections or with `rate` for that rate. */
-static void print_set_command(const struct settings *settings, int32_t limit, const char *rate) {
-    struct slotshare_section names = settings->section;
-    names.rate = rate;
+static void print_set_command(const struct settings *settings, const char *number,
+                              const char *rate) {
+    struct override_command command = {.names = settings->section,
+                                       .number = number,
+                                       .duration = settings->duration,
+                                       .reason = settings->client.reason,
+                                       .says_connections = rate == NULL};
 
-    fprintf(stderr, "    slotshare override set %s", text_format_limit(limit).text);
-    suggested_command_write_option(stderr, "scope", settings->scope);
-    suggested_command_write_section(stderr, &names);
-    fputs(rate == NULL ? " --connections" : "", stderr);
-    suggested_command_write_option(stderr, "for", settings->duration);
-    suggested_command_write_option(stderr, "reason", settings->client.reason);
-    suggested_command_write_segment(stderr, settings->client.name, settings->client.directory);
-    fputc('\n', stderr);
+    command.names.rate = rate;
+    stops_print_override_command(stderr, &settings->client, &command);
 }
 
 static bool is_section_of_senders(const struct conf *conf, struct conf_limit section) {
@@ -139,11 +137,11 @@ bool override_refuse_if_only_rate(const struct settings *settings,
                header);
     if (!is_of_senders && !names_select_one_counter(settings)) {
         fputs("To limit its open connections, type:\n", stderr);
-        print_set_command(settings, override->limit, /* rate = */ NULL);
+        print_set_command(settings, text_format_limit(override->limit).text, /* rate = */ NULL);
     }
     fprintf(stderr, "To change how many %s its whole period allows, type:\n",
             name_option[rate].unit);
-    print_set_command(settings, override->limit, name_option[rate].unit);
+    print_set_command(settings, text_format_limit(override->limit).text, name_option[rate].unit);
     return true;
 }
 
@@ -162,13 +160,12 @@ static void print_rate_of_named_limit(const struct bridge_client *client, const 
                                     !conf_is_per_node(limit->option) && limit->limit >= 0;
         if (is_shared_rate && limit->listed == CONF_PART_DOMAIN &&
             section_matches_name(conf, limit, PART_DOMAIN, override->name)) {
-            fputs("this override limits only the open connections. To change the rate:\n"
-                  "    slotshare override set NUMBER",
-                  stdout);
-            suggested_command_write_option(stdout, "limit", limit->binding);
-            printf(" --rate %s --for 1h", name_option[limit->option].unit);
-            suggested_command_write_segment(stdout, client->name, client->directory);
-            putchar('\n');
+            const struct override_command command = {
+                .names = {.limit = limit->binding, .rate = name_option[limit->option].unit},
+                .number = LIMIT_COMMAND_NUMBER,
+                .duration = "1h"};
+            puts("this override limits only the open connections. To change the rate:");
+            stops_print_override_command(stdout, client, &command);
         }
     }
 }
@@ -208,14 +205,12 @@ static bool clear_command_selects_override(const struct settings *settings,
 /* Print the command that clears the override of this rate, or with NULL, that of open
  * connections. */
 static void print_clear_command(FILE *out, const struct settings *settings, const char *rate) {
-    struct slotshare_section names = settings->section;
-    names.rate = rate;
+    struct override_command command = {.names = settings->section};
+    command.names.rate = rate;
 
-    fprintf(out, "the %s of %s is still overridden; end that: slotshare override clear",
-            rate != NULL ? "rate" : "number", rate != NULL ? rate : "open connections");
-    suggested_command_write_option(out, "scope", settings->scope);
-    suggested_command_write_section(out, &names);
-    suggested_command_write_segment(out, settings->client.name, settings->client.directory);
+    fprintf(out, "the %s of %s is still overridden; end that: ", rate != NULL ? "rate" : "number",
+            rate != NULL ? rate : "open connections");
+    limit_command_write(out, &command, settings->client.name, settings->client.directory);
     fputc('\n', out);
 }
 
@@ -276,10 +271,8 @@ static void print_if_of_typed_name(FILE *out, const struct settings *settings,
                limit_title(conf_override_format_target(other, target)).text,
                conf_override_is_back_off(other) ? "lowered" : "set",
                text_format_limit(other->limit).text);
-    fputs("    slotshare override clear", out);
-    suggested_command_write_section(out, &names);
-    suggested_command_write_segment(out, settings->client.name, settings->client.directory);
-    fputc('\n', out);
+    stops_print_override_command(out, &settings->client,
+                                 &(struct override_command){.names = names});
 }
 
 /* A section has an override for each of its limits, and 'clear' ends one. So name the others. */
@@ -334,17 +327,16 @@ static void print_reach_of_stop(const struct settings *settings,
                is_login ? "the login " : "", is_login ? typed.login : settings->sender,
                text_day_and_time((int64_t) override->until).text);
     if (is_login && settings->senders.count < 2 && settings->senders.other_has_limit) {
-        fputs("mail of that name without a login goes on. To stop that, too:\n"
-              "    slotshare override set 0",
-              stdout);
-        suggested_command_write_option(stdout, "sender", typed.other);
-        suggested_command_write_option(stdout, "for", settings->duration);
-        suggested_command_write_segment(stdout, settings->client.name, settings->client.directory);
-        putchar('\n');
+        char identity[sizeof "," + SLOTSHARE_SENDER_MAX];
+        const struct override_command command = {
+            .names.binding = identity, .number = "0", .duration = settings->duration};
+        (void)stpcpy(stpcpy(identity, ","), typed.other);
+        puts("mail of that name without a login goes on. To stop that, too:");
+        stops_print_override_command(stdout, &settings->client, &command);
     }
 
     puts("to hold its mail whatever the file says, and see whether that works on each host:");
-    stops_print_pause_command(stdout, &settings->client, "from", settings->sender);
+    stops_print_pause_command(stdout, &settings->client, PAUSE_FROM, settings->sender);
 }
 
 static void warn_of_servers_that_are_off(const struct bridge_client *client) {
@@ -372,7 +364,7 @@ static void print_affected_mail(const struct settings *settings,
     struct conf *conf = config_read_in_force(&settings->client);
     print_unaffected_mail(&settings->client, conf, override);
     print_rate_of_named_limit(&settings->client, conf, override);
-    warn_of_ineffective_override(conf, override, &settings->section);
+    warn_of_ineffective_override(&settings->client, conf, override, &settings->section);
     conf_free(conf);
 }
 

@@ -22,6 +22,7 @@
 #include "shm/monitor/health/list.h"
 #include "shm/monitor/suggested_command.h"
 #include "tools/slotshare/adapters/adapters.h"
+#include "tools/slotshare/changes/stops.h"
 #include "tools/slotshare/host/config_file.h"
 #include "tools/slotshare/names/sender_option.h"
 
@@ -215,9 +216,8 @@ static void print_limit_to_add(const struct bridge_client *client, const char *s
     config_file_find_active(client, path, sizeof path);
     problem_write_reload_command(path, reload);
 
-    fputs("To stop all its mail now: slotshare pause", stderr);
-    suggested_command_write_option(stderr, "from", sender);
-    suggested_command_write_segment(stderr, client->name, client->directory);
+    fputs("To stop all its mail now: ", stderr);
+    limit_command_write_pause(stderr, PAUSE_FROM, sender, client->name, client->directory);
     fputc('\n', stderr);
 
     fprintf(stderr,
@@ -241,12 +241,11 @@ static void print_shared_limit(const struct search *search, const char *sender) 
         if (has_single_count_of(search->conf, limit, sender)) {
             print_line(stderr, "Or stop it together with the other senders of [limit \"%s\"]:",
                        limit->binding);
-            fputs("    slotshare override set 0", stderr);
-            suggested_command_write_option(stderr, "limit", limit->binding);
-            fprintf(stderr, " --rate %s --for 1d", name_option[limit->option].unit);
-            suggested_command_write_segment(stderr, search->client->name,
-                                            search->client->directory);
-            fputc('\n', stderr);
+            const struct override_command stop = {
+                .names = {.limit = limit->binding, .rate = name_option[limit->option].unit},
+                .number = "0",
+                .duration = "1d"};
+            stops_print_override_command(stderr, search->client, &stop);
             return;
         }
     }

@@ -197,7 +197,7 @@ static void refuse_address(const struct bridge_client *client, const char *addre
                "%s: %s is an address, so nothing has changed. To change the limit of that sender, "
                "write --sender before it. To stop its mail:",
                client->program, address);
-    stops_print_pause_command(stderr, client, "from", address);
+    stops_print_pause_command(stderr, client, PAUSE_FROM, address);
 }
 
 int override_find_section(const struct bridge_client *client, const struct name_query *query,

@@ -5,7 +5,7 @@
 #include <stdarg.h>
 
 #include "shm/monitor/health/host.h"
-#include "shm/monitor/suggested_command.h"
+#include "shm/monitor/limit_command.h"
 #include "tools/slotshare/adapters/adapters.h"
 #include "tools/slotshare/base/commands.h"
 
@@ -22,15 +22,13 @@ void answer_add_remark(json_t *list, const char *cause, json_t *command, const c
                                                 text_to_json_string(text), "command", command));
 }
 
-json_t *answer_pause_command(const struct bridge_client *client, const char *option,
+json_t *answer_pause_command(const struct bridge_client *client, enum pause_kind kind,
                              const char *value) {
     char command[PROBLEM_TEXT_MAX] = "";
 
     FILE *text = fmemopen(command, sizeof command - 1, "w");
     if (text != NULL) {
-        fputs("slotshare pause", text);
-        suggested_command_write_option(text, option, value);
-        suggested_command_write_segment(text, client->name, client->directory);
+        limit_command_write_pause(text, kind, value, client->name, client->directory);
         (void)fclose(text);
     }
     return text_to_json_string(command);

@@ -107,11 +107,9 @@ static const json_t *ask_whether_hosts_are_domains(const struct pause_target *ta
 static void add_gap_of_relay(const struct bridge_client *client, const json_t *way,
                              const struct pause_target *target, const char *relay, json_t *gaps) {
     const char *server = field_text(way, "name");
-    char name[SLOTSHARE_DOMAIN_MAX + 2];
-    (void)snprintf(name, sizeof name, strchr(relay, '.') != NULL ? "%s" : "%s.", relay);
 
     if (!way_passes_domain(way) || !pause_target_has_kind(target, SUBJECT_DOMAIN)) {
-        answer_add_remark(gaps, GAP_RELAY, answer_pause_command(client, "to", name),
+        answer_add_remark(gaps, GAP_RELAY, answer_pause_command(client, PAUSE_TO, relay),
                           "%s sends this mail through %s. To pause all mail through that relay",
                           server, relay);
         return;
@@ -121,7 +119,7 @@ static void add_gap_of_relay(const struct bridge_client *client, const json_t *w
     if (!json_is_true(are_domains)) {
         answer_add_remark(
             gaps, are_domains != NULL ? GAP_RELAY : GAP_NO_ANSWER,
-            answer_pause_command(client, "to", name),
+            answer_pause_command(client, PAUSE_TO, relay),
             "%s sends through %s, so this holds the mail to a domain of that name, but "
             "none for an MX host%s. To pause all mail through that relay",
             server, relay, are_domains != NULL ? "" : ", and the DNS has not said which it is");
