@@ -4,14 +4,17 @@
  * those of one counter, and the narrowest choice that it accepts is the best:
  *
  *     the counter is of                          raise         lower
+ *     a section that has no other counter        the counter   the counter
  *     a [limit], and of one sender               the counter   the counter
+ *     the same, but that [limit] is closed       the section   the counter
  *     a [limit], and of other names              the section   the counter
  *     a scope's connections, such as [global]    a new section with the counter's names, if that
  *                                                takes precedence; or else the section
  *     a scope's rate, whose period it needs      the section   the section
  *
- * A limit of each host has no override of its section, and none that raises it. The raise of one
- * sender does not open a section that is closed.
+ * Two cases have no command. A limit of each host has no override but the lowering of one of a
+ * [limit]'s several counters. And a counter with its own override would keep that number in a
+ * raised section.
  */
 #include "shm/monitor/limit_command.h"
 
@@ -72,43 +75,45 @@ static bool is_section_closed(const struct slotshare_detail *detail) {
     return detail->limit == 0 && (detail->flags & SLOTSHARE_DETAIL_OF_COUNTER) == 0;
 }
 
-/* Choose the names of an override by the table above. They point into `counter` or `detail`. */
+/* The table above, from its second row on. @param names  the counter's, which this can widen */
+static bool can_change_alone(const struct name_parts *counter,
+                             const struct slotshare_detail *detail, enum limit_direction direction,
+                             struct slotshare_section *names) {
+    if (counter->limit != NULL) {
+        return direction == LIMIT_LOWER ||
+               (is_of_one_sender(counter) && !is_section_closed(detail));
+    }
+
+    /* No section has a source address. One without it counts all addresses together, so it can
+     * lower their limit, but a higher number need not raise it. */
+    if (direction == LIMIT_LOWER && *identity_split(names->binding).address != '\0') {
+        names->binding = NULL;
+    }
+    return counter->option == CONF_OPEN && takes_precedence(names, detail);
+}
+
+/* Choose the names of an override. They point into `counter` or `detail`. */
 static enum limit_reach choose_names(const struct name_parts *counter,
                                      const struct slotshare_detail *detail,
                                      enum limit_direction direction,
                                      struct slotshare_section *out) {
     const struct slotshare_section section = names_of_section(detail);
-    const bool is_per_node = conf_is_per_node(counter->option);
-
     *out = names_of_counter(counter);
-    if (direction == LIMIT_RAISE && (detail->flags & SLOTSHARE_DETAIL_OF_COUNTER) != 0 &&
-        !is_of_one_sender(counter)) {
-        return LIMIT_REACH_NONE; /* the counter would keep its own lower number */
-    }
-    if (are_same_names(out, &section)) {
-        return is_per_node ? LIMIT_REACH_NONE : LIMIT_REACH_COUNTER;
-    }
-    if (counter->limit != NULL && direction == LIMIT_LOWER) {
-        return LIMIT_REACH_COUNTER;
-    }
-    if (is_per_node) {
+    const bool is_only_counter = are_same_names(out, &section);
+    const bool lowers_one_of_limit =
+        direction == LIMIT_LOWER && counter->limit != NULL && !is_only_counter;
+    const bool has_own_override = (detail->flags & SLOTSHARE_DETAIL_OF_COUNTER) != 0;
+
+    if (conf_is_per_node(counter->option) && !lowers_one_of_limit) {
         return LIMIT_REACH_NONE;
     }
-    if (counter->limit != NULL && is_of_one_sender(counter) && !is_section_closed(detail)) {
+    if (direction == LIMIT_RAISE && has_own_override && !is_of_one_sender(counter)) {
+        return LIMIT_REACH_NONE;
+    }
+
+    if (is_only_counter || can_change_alone(counter, detail, direction, out)) {
         return LIMIT_REACH_COUNTER;
     }
-
-    if (counter->limit == NULL && counter->option == CONF_OPEN) {
-        /* No section has a source address. One without it counts all addresses together, so it
-         * can lower their limit, but a higher number need not raise it. */
-        if (direction == LIMIT_LOWER && *identity_split(out->binding).address != '\0') {
-            out->binding = NULL;
-        }
-        if (takes_precedence(out, detail)) {
-            return LIMIT_REACH_COUNTER;
-        }
-    }
-
     *out = section;
     return LIMIT_REACH_SECTION;
 }
