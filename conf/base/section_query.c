@@ -98,6 +98,18 @@ bool section_is_same(const struct conf_limit *one, const struct conf_limit *othe
            strcmp(one->name, other->name) == 0;
 }
 
+/* A longer pattern is more specific than a shorter one, and a plain name more than any pattern. */
+static size_t pattern_specificity(const struct conf_limit *limit) {
+    return name_is_pattern(limit->name) ? strlen(limit->name) : SIZE_MAX;
+}
+
+bool section_takes_precedence(const struct conf_limit *a, const struct conf_limit *b) {
+    if (a->scope != b->scope) {
+        return a->scope < b->scope;
+    }
+    return pattern_specificity(a) > pattern_specificity(b);
+}
+
 struct conf_limit *section_find(const struct conf *conf, size_t limits,
                                 const struct conf_limit *same) {
     return array_search(same, conf->limit, limits, sizeof *same, section_compare);

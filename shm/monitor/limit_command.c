@@ -21,6 +21,7 @@
 #include <string.h>
 
 #include "conf/base/name.h"
+#include "conf/base/parser.h"
 #include "conf/base/sender.h"
 #include "shm/monitor/pauses.h"
 #include "shm/monitor/sentence.h"
@@ -62,9 +63,10 @@ static bool takes_precedence(const struct slotshare_section *names,
         return false;
     }
 
-    /* The scopes are numbered in their order of precedence. */
-    return wanted.scope != SLOTSHARE_SCOPE_GLOBAL && wanted.scope <= present.scope &&
-           !name_is_pattern(wanted.name);
+    const struct conf_limit new = conf_override_to_limit(&wanted);
+    const struct conf_limit old = conf_override_to_limit(&present);
+    return new.scope != SLOTSHARE_SCOPE_GLOBAL && !name_is_pattern(new.name) &&
+           !section_takes_precedence(&old, &new);
 }
 
 static bool is_of_one_sender(const struct name_parts *counter) {

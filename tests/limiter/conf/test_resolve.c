@@ -6,6 +6,8 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "conf/base/parser.h"
+
 #define MAX "cluster_max_outbound_connections = "
 
 static const char all_scopes[] = "[global]\n" MAX "128\n"
@@ -48,6 +50,35 @@ TEST(each_scope_wins_in_its_order) {
         {"other", "example.com", "mx", SLOTSHARE_SCOPE_GLOBAL, 128, 2, "domain:example.com"},
     };
     EXPECT(&rules, rows);
+}
+
+TEST(the_checks_know_which_of_two_sections_wins) {
+    static const char *const headers[] = {"[global]",
+                                          "[binding \"bulk\"]",
+                                          "[domain \"eu.yahoo.com\"]",
+                                          "[domain \"*.yahoo.com\"]",
+                                          "[domain \"*.com\"]",
+                                          "[host \"mx.yahoo.com\"]",
+                                          "[host \"*.yahoo.com\"]",
+                                          "[binding \"bulk\" domain \"*.com\"]",
+                                          "[binding \"bulk\" host \"*.com\"]"};
+
+    for (size_t i = 0; i < sizeof headers / sizeof *headers; i++) {
+        for (size_t k = 0; k < i; k++) {
+            char text[256] = "";
+            support_append(text, sizeof text, "%s\n" MAX "1\n%s\n" MAX "2\n", headers[i],
+                           headers[k]);
+            const struct conf_limit *limit = support_conf(text)->limit;
+            struct ruleset rules = support_rules(text);
+            const int winner =
+                support_resolve(&rules, "bulk", "eu.yahoo.com", "mx.yahoo.com").limit;
+
+            assert_int_equal(section_takes_precedence(&limit[0], &limit[1]),
+                             limit[0].limit == winner);
+            assert_int_equal(section_takes_precedence(&limit[1], &limit[0]),
+                             limit[1].limit == winner);
+        }
+    }
 }
 
 TEST(unknown_names_leave_the_scopes_that_need_neither) {
