@@ -115,6 +115,17 @@ struct conf_limit *section_find(const struct conf *conf, size_t limits,
     return array_search(same, conf->limit, limits, sizeof *same, section_compare);
 }
 
+const struct conf_limit *section_find_named(const struct conf *conf, size_t limits,
+                                            const char *name) {
+    for (size_t i = 0; i < limits; i++) {
+        if (conf->limit[i].scope == SLOTSHARE_SCOPE_LIMIT &&
+            strcmp(conf->limit[i].binding, name) == 0) {
+            return &conf->limit[i];
+        }
+    }
+    return NULL;
+}
+
 int section_compare_selectors(const void *left, const void *right) {
     const struct conf_selector *a = left;
     const struct conf_selector *b = right;
@@ -243,6 +254,12 @@ bool section_matches_name(const struct conf *conf, const struct conf_limit *limi
 
     return *name_in_header != '\0' ? name_pattern_covers(name_in_header, name)
                                    : lists_cover_name(conf, limit, &listed, needs_name, name);
+}
+
+bool section_matches_receiver(const struct conf *conf, const struct conf_limit *limit,
+                              const char *domain, const char *host) {
+    return section_matches_name(conf, limit, PART_DOMAIN, domain) &&
+           section_matches_name(conf, limit, PART_HOST, host);
 }
 
 const char *section_format_header(const struct conf_limit *limit, char *out) {

@@ -185,13 +185,7 @@ static bool is_named_section(const struct conf_limit *limit, const char *name) {
 
 /* @param conf  can be NULL */
 static const struct conf_limit *find_limit(const struct conf *conf, const char *name) {
-    for (size_t i = 0; conf != NULL && i < conf->limits; i++) {
-        if (conf->limit[i].scope == SLOTSHARE_SCOPE_LIMIT &&
-            strcmp(conf->limit[i].binding, name) == 0) {
-            return &conf->limit[i];
-        }
-    }
-    return NULL;
+    return conf != NULL ? section_find_named(conf, conf->limits, name) : NULL;
 }
 
 static void read_section(struct typed_name *out, const char *name) {
@@ -328,8 +322,7 @@ bool typed_name_is_only_sender(const struct typed_name *typed) {
 static bool section_covers(const struct conf *conf, const struct conf_limit *limit,
                            const char *domain, const char *host) {
     const bool names_receiver = *limit->name != '\0' || (limit->listed & CONF_PART_RECEIVER) != 0;
-    return names_receiver && section_matches_name(conf, limit, PART_DOMAIN, domain) &&
-           section_matches_name(conf, limit, PART_HOST, host);
+    return names_receiver && section_matches_receiver(conf, limit, domain, host);
 }
 
 bool typed_name_is_listed_receiver(const struct typed_name *typed) {

@@ -35,10 +35,9 @@ static bool row_shows_full_limit(const struct findings *facts, const json_t *row
         strcmp(name.limit, limit->binding) != 0) {
         return false;
     }
-    /* section_matches_name() takes NULL for a name that is not known. That matches only a section
-     * which needs no such name. */
-    if (!section_matches_name(facts->conf, limit, PART_DOMAIN, null_if_empty(to->domain)) ||
-        !section_matches_name(facts->conf, limit, PART_HOST, null_if_empty(to->host))) {
+    /* NULL is a name that is not known. That matches only a section which needs no such name. */
+    if (!section_matches_receiver(facts->conf, limit, null_if_empty(to->domain),
+                                  null_if_empty(to->host))) {
         return false;
     }
 

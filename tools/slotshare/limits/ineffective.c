@@ -52,23 +52,15 @@ static bool find_hiding_relay(struct relay *out) {
     return false;
 }
 
-/* Return whether a limit applies to mail that has this name as its domain and as its MX host. With
- * NULL, return whether it applies to any receiver. */
-static bool covers_receiver(const struct conf *conf, const struct conf_limit *limit,
-                            const char *name) {
-    return section_matches_name(conf, limit, PART_DOMAIN, name) &&
-           section_matches_name(conf, limit, PART_HOST, name);
-}
-
 /* Return whether a limit does not apply to the mail through a relay. A relay without brackets has
  * MX hosts, which any of the operator's own sections may name. */
 static bool misses_relay(const struct conf *conf, const struct conf_limit *limit, const char *relay,
                          bool is_host) {
-    if (covers_receiver(conf, limit, NULL)) {
+    if (section_matches_receiver(conf, limit, NULL, NULL)) {
         return false;
     }
     if (is_host || conf_line_is_in_provider_list(conf, limit->line)) {
-        return !covers_receiver(conf, limit, relay);
+        return !section_matches_receiver(conf, limit, relay, relay);
     }
     return !section_matches_name(conf, limit, PART_DOMAIN, relay);
 }
@@ -85,8 +77,8 @@ static void suggest_limit_for_relay(const char *option, const char *names) {
  * all receivers. */
 static bool is_limit_for_relay(const struct conf *conf, const struct conf_limit *limit,
                                const struct relay *relay) {
-    return limit->limit >= 0 && !covers_receiver(conf, limit, NULL) &&
-           covers_receiver(conf, limit, relay->name);
+    return limit->limit >= 0 && !section_matches_receiver(conf, limit, NULL, NULL) &&
+           section_matches_receiver(conf, limit, relay->name, relay->name);
 }
 
 /* Warn that the limit which `example` names does not apply, and say how to limit the relay. */
@@ -230,25 +222,6 @@ bool relay_defeats_section(const char *server, const struct conf *conf, const ch
     return false;
 }
 
-/* Return the file's [limit] that an override names, or else the override's own section. */
-static const struct conf_limit *find_overridden_limit(const struct conf *conf,
-                                                      const struct conf_limit *section,
-                                                      const struct slotshare_section *names) {
-    if (names->limit == NULL) {
-        return section;
-    }
-
-    /* A [limit] has its name in the field `binding`. */
-    const struct conf_limit *limit = section;
-    for (size_t i = 0; i < conf->limits; i++) {
-        if (conf->limit[i].scope == SLOTSHARE_SCOPE_LIMIT &&
-            strcmp(conf->limit[i].binding, section->binding) == 0) {
-            limit = &conf->limit[i];
-        }
-    }
-    return limit;
-}
-
 void warn_of_ineffective_override(const struct bridge_client *client, const struct conf *conf,
                                   const struct conf_override *override,
                                   const struct slotshare_section *names) {
@@ -258,7 +231,9 @@ void warn_of_ineffective_override(const struct bridge_client *client, const stru
     }
 
     const struct conf_limit section = conf_override_to_limit(override);
-    const struct conf_limit *limit = find_overridden_limit(conf, &section, names);
+    const struct conf_limit *named =
+        names->limit != NULL ? section_find_named(conf, conf->limits, section.binding) : NULL;
+    const struct conf_limit *limit = named != NULL ? named : &section;
     /* --limit with --domain selects the counter of one domain, which need not be the relay. */
     const bool is_other_counter =
         names->limit != NULL && names->domain != NULL && strcasecmp(names->domain, relay.name) != 0;
@@ -284,7 +259,8 @@ static bool has_own_scope(const struct conf *conf, const char *name) {
          limit++) {
         const bool precedes_global =
             limit->scope < SLOTSHARE_SCOPE_GLOBAL && limit->option == CONF_OPEN;
-        if (precedes_global && *limit->name != '\0' && covers_receiver(conf, limit, name)) {
+        if (precedes_global && *limit->name != '\0' &&
+            section_matches_receiver(conf, limit, name, name)) {
             return true;
         }
     }

@@ -98,8 +98,7 @@ static bool matches_receiver_for_any_binding(const struct conf *conf,
                                              const struct conf_limit *limit, const char *domain,
                                              const char *host) {
     return section_matches_name(conf, limit, PART_BINDING, NULL) &&
-           section_matches_name(conf, limit, PART_DOMAIN, domain) &&
-           section_matches_name(conf, limit, PART_HOST, host);
+           section_matches_receiver(conf, limit, domain, host);
 }
 
 /* Return whether `limit` takes precedence over `other`. Within a scope, a pattern gives way to a
