@@ -22,6 +22,7 @@
 
 #include "base/macros.h"
 #include "conf/base/limit_title.h"
+#include "conf/base/name.h"
 #include "conf/base/sender.h"
 #include "conf/overrides/pause.h"
 #include "conf/ruleset/describe.h"
@@ -318,4 +319,11 @@ bool print_changes(const char *before, const json_t *changes) {
     }
 
     return json_array_size(overrides) + json_array_size(paces) + json_array_size(drained) > 0;
+}
+
+struct override_key override_key_of_limit(const struct slotshare_limit *limit) {
+    struct override_key key;
+    (void)snprintf(key.text, sizeof key.text, "%s%s", limit->section,
+                   name_option[name_find_limit_option(limit->option)].text);
+    return key;
 }

@@ -30,3 +30,10 @@ int changes_read(slotshare *handle, struct conf_changes *out);
  * @param out     json_decref() it; not set after an error
  * @return as slotshare_changes() */
 int changes_list(slotshare *handle, const json_t *status, json_t **out);
+
+struct override_key {
+    char text[CONF_SECTION_TEXT + 64]; /**< a section's header, and the name of an option */
+};
+
+/** Return the field "of" that an override of this limit's section has in that list. */
+struct override_key override_key_of_limit(const struct slotshare_limit *limit);

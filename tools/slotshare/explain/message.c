@@ -18,8 +18,6 @@
 #include "shm/monitor/senders/title.h"
 #include "shm/util/json_fields.h"
 #include "tools/slotshare/adapters/adapters.h"
-#include "tools/slotshare/adapters/server_query.h"
-#include "tools/slotshare/base/subprocess.h"
 #include "tools/slotshare/explain/lines.h"
 
 enum {
@@ -57,13 +55,8 @@ static json_t *ask_adapter(const json_t *adapter, const char *id) {
         return json_pack("{s:s}", "error", "this takes root: run it with sudo");
     }
 
-    char own_path[PATH_MAX];
-    subprocess_find_own_program(own_path);
     json_t *question = json_pack("{s:o}", "id", text_to_json_string(id));
-    json_t *answer = server_query_program(
-        field_text(adapter, "name"),
-        (const char *const[]){own_path, field_text(adapter, "command"), "__message", NULL},
-        question);
+    json_t *answer = adapter_ask(adapter, "__message", question, ADAPTER_IN_TIME);
     json_decref(question);
 
     if (!json_is_object(answer)) {

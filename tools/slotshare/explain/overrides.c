@@ -21,18 +21,7 @@
 #include "conf/base/sender.h"
 #include "conf/ruleset/describe.h"
 #include "conf/ruleset/ruleset.h"
-
-struct override_key {
-    char text[CONF_SECTION_TEXT + 64]; /* a section's header, and the name of an option */
-};
-
-/* Return the field `of` that identifies an override of this limit's section. */
-static struct override_key override_key_of_limit(const struct slotshare_limit *limit) {
-    struct override_key key;
-    (void)snprintf(key.text, sizeof key.text, "%s%s", limit->section,
-                   name_option[name_find_limit_option(limit->option)].text);
-    return key;
-}
+#include "tools/slotshare/changes/override_list.h"
 
 /* Fill in the section that an override with the names of this counter would create.
  * @return false: there is none, or the limit's own section takes precedence over it */

@@ -23,14 +23,11 @@ enum urgency { HOLDS_MAIL, ORDINARY, RAISE, URGENCIES };
 /* Add the fields "of" that an override of this counter can have to the keys of `targets`. */
 static void add_targets_of_counter(slotshare *handle, const char *counter, json_t *targets) {
     struct slotshare_explanation why;
-    char section[sizeof why.counter->section + 64];
 
     if (slotshare_explain_counter(handle, counter, &why) != SLOTSHARE_OK) {
         return;
     }
-    (void)snprintf(section, sizeof section, "%s%s", why.counter->section,
-                   name_option[name_find_limit_option(why.counter->option)].text);
-    (void)json_object_set_new(targets, section, json_true());
+    (void)json_object_set_new(targets, override_key_of_limit(&why.counter[0]).text, json_true());
     (void)json_object_set_new(targets, counter, json_true());
 }
 
