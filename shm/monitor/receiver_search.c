@@ -5,7 +5,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "conf/check/typed_name.h"
+#include "conf/check/name_fit.h"
 #include "conf/providers/providers.h"
 #include "include/private/pauses.h"
 #include "shm/util/text.h"

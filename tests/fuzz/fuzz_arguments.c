@@ -5,7 +5,7 @@
 #include <string.h>
 
 #include "conf/base/local_user.h"
-#include "conf/check/typed_name.h"
+#include "conf/check/name_fit.h"
 #include "tests/fuzz/input.h"
 #include "tools/adapters/lib/tcp_state.h"
 #include "tools/slotshare/base/commands.h"

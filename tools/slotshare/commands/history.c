@@ -14,7 +14,7 @@
 #include <sysexits.h>
 #include <time.h>
 
-#include "conf/check/typed_name.h"
+#include "conf/check/name_fit.h"
 #include "conf/providers/providers.h"
 #include "tools/slotshare/base/commands.h"
 #include "tools/slotshare/host/bridge_client.h"

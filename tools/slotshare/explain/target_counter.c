@@ -14,6 +14,7 @@
 #include "conf/base/name.h"
 #include "conf/base/parser.h"
 #include "conf/base/sender.h"
+#include "conf/check/name_fit.h"
 
 /* Return the urgency of a counter. Among counters with waiting mail, the longest wait counts
  * most. The divisor is the share plus 1, because a share can be 0. */

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /** Find the counter that the operand of `slotshare explain` names. */
+#include "conf/check/name_fit.h"
 #include "tools/slotshare/explain/target.h"
 
 /* Candidates are compared by their urgency. For a limit, that is URGENCY_IDLE plus the used part of

@@ -10,6 +10,7 @@
 
 #include "base/macros.h"
 #include "conf/base/sender.h"
+#include "conf/check/name_fit.h"
 #include "conf/overrides/pause.h"
 #include "include/private/pauses.h"
 #include "shm/monitor/sender_view.h"

@@ -25,7 +25,7 @@
 #include "conf/base/name.h"
 #include "conf/base/parser.h"
 #include "conf/base/sender.h"
-#include "conf/check/typed_name.h"
+#include "conf/check/name_fit.h"
 #include "shm/monitor/suggested_command.h"
 #include "tools/slotshare/changes/stops.h"
 #include "tools/slotshare/host/bridge_client.h"

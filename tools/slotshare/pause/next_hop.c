@@ -5,6 +5,7 @@
 #include <string.h>
 
 #include "conf/base/name.h"
+#include "conf/check/name_fit.h"
 #include "shm/monitor/snapshot.h"
 #include "shm/util/json_fields.h"
 #include "tools/slotshare/adapters/adapters.h"
