@@ -19,6 +19,7 @@
 #include "conf/base/parser.h"
 #include "conf/base/sender.h"
 #include "shm/monitor/mail/table.h"
+#include "shm/monitor/verdict.h"
 #include "tools/slotshare/explain/advice.h"
 #include "tools/slotshare/explain/explain.h"
 
@@ -55,9 +56,10 @@ static bool row_shows_full_limit(const struct findings *facts, const json_t *row
         return false;
     }
 
-    const enum slotshare_refusal refusal =
-        slotshare_explain_refusal(handle, &why, /* index = */ 0, /* recipients = */ 1);
-    return refusal == SLOTSHARE_REFUSAL_FULL || refusal == SLOTSHARE_REFUSAL_CLOSED;
+    /* Further evidence only tells whether this host would get a share of what is left. */
+    const struct limit_evidence evidence = {.recipients = 1};
+    const struct limit_verdict verdict = limit_judge(handle, &why, /* index = */ 0, &evidence);
+    return verdict.state == LIMIT_FULL || verdict.refusal == SLOTSHARE_REFUSAL_CLOSED;
 }
 
 struct mail_figures explain_mail_of_this_host(const struct findings *facts, const char *counter) {
