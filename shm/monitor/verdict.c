@@ -63,6 +63,11 @@ static enum limit_state judge_share_of_quota(const struct limit_case *of) {
     return coverage_of(breakdown) == USAGE_PARTIAL ? LIMIT_UNKNOWN : LIMIT_HAS_ROOM;
 }
 
+/* Only the status file shows a member that is down, or a bridge that cannot store. */
+static enum limit_state room_unless_status_is_missing(const struct limit_evidence *evidence) {
+    return evidence->status != NULL ? LIMIT_HAS_ROOM : LIMIT_UNKNOWN;
+}
+
 /* A slot or a short rate is soon used again, so the cluster's sum can look low although hosts
  * compete for it. Only waiting mail shows that. */
 static enum limit_state judge_share(const struct limit_case *of) {
@@ -75,7 +80,7 @@ static enum limit_state judge_share(const struct limit_case *of) {
     if (limit->waiting > 0 || evidence->mail_waits || member_may_hold_rest(evidence->status)) {
         return LIMIT_HELD_HERE;
     }
-    return LIMIT_HAS_ROOM;
+    return room_unless_status_is_missing(evidence);
 }
 
 /* The state speaks for the cluster, so a drained host also calls a limit closed or full. */
@@ -101,7 +106,7 @@ static enum limit_state state_of(const struct limit_case *of, enum slotshare_ref
     }
     if (refusal == SLOTSHARE_REFUSAL_NOT_STORED && evidence->bridge_answers &&
         status_file_find_problem(evidence->status, "state", "quotas") == NULL) {
-        return LIMIT_HAS_ROOM;
+        return room_unless_status_is_missing(evidence);
     }
     return LIMIT_HELD_HERE;
 }

@@ -17,7 +17,7 @@
 /** What a limit does to new mail, the tightest last. The status page gets these numbers. */
 enum limit_state {
     LIMIT_HAS_ROOM,  /**< it admits now, or as soon as this host has asked the bridge */
-    LIMIT_UNKNOWN,   /**< it refuses now, and the cluster's usage is not known */
+    LIMIT_UNKNOWN,   /**< it refuses now, and the evidence does not show whether that lasts */
     LIMIT_HELD_HERE, /**< a part is unused, but this host cannot have it */
     LIMIT_FULL,      /**< the cluster uses all of it */
     LIMIT_CLOSED,    /**< by its hours */

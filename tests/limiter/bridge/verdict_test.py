@@ -1,6 +1,7 @@
 #!/usr/bin/env -S sh -c 'exec "${0%/*}/../../kit/python" "$0" "$@"'
 # SPDX-License-Identifier: MIT
 """`explain`, `status` and the page agree on whether mail flows, and claim nothing that they do not know."""
+import contextlib
 import json
 import os
 import signal
@@ -37,6 +38,19 @@ def verdict(cluster, counter):
 
 
 class InACluster(unittest.TestCase):
+    def test_no_share_is_promised_without_the_status_file(self):
+        with Served(limits=f'[host "{HOST}"]\nconnections = 1\n') as cluster:
+            wait_for("sessions", lambda: all(node.has_session() for node in cluster.nodes))
+            idle = next(node for node in cluster.nodes if not explain(node)["counters"][0]["would_admit"])
+            wait_for("room", lambda: explain(idle)["would_admit"])
+
+            def is_unknown():
+                with contextlib.suppress(FileNotFoundError):  # the bridge writes it again when its contents change
+                    os.unlink(os.path.join(idle.directory, f"{idle.segment}.bulletin"))
+                found = explain(idle)
+                return not found["would_admit"] and "unknown, because the bridge" in found["answer"]
+            wait_for("the doubt", is_unknown)
+
     def test_a_host_that_is_down_holds_all_slots(self):
         with Served(limits=f'[host "{HOST}"]\nconnections = 6\n', drain="3600") as cluster:
             first, _, last = cluster.nodes
