@@ -122,6 +122,16 @@ class Senders(Case):
             self.assertEqual(self.raised(), [sender["sender"]])
             self.type("override clear --sender root")
 
+    def test_a_raise_takes_a_login_before_its_address_in_any_spelling(self):
+        for sender in f"bob@{ASCII}", f"from:bob@{UNICODE}":
+            send(self.node, sender, 1)
+        self.type(f"override set 500 --for 1h --sender bob@{UNICODE}")
+        self.assertEqual(self.raised(), [f"bob@{ASCII}"])
+
+    def test_a_pause_does_not_decide_who_is_raised(self):
+        self.type("pause --from uid:root")
+        self.type("override set 500 --for 1h --sender root", 78)
+
     def test_set_used_refuses_what_it_does_not_know(self):
         for sender in "frist", "login:frist", "from:frist@shop.example":
             self.assertIn("no sender", self.type(f"quota set-used limit:each,sender:{sender},recipients 0", 78))
