@@ -165,6 +165,12 @@ class Contradictions(Host):
         self.begin(3)
         self.clear_without_the_rate()
 
+    def test_an_unknown_address_is_explained_as_a_sender(self):
+        self.begin()
+        self.send("--sender bob@shop.example --domain a.example")
+        self.assertIn("a new SENDER", self.type("explain customer@far.example"))
+        self.assertNotIn("a new SENDER", self.type("explain bob@shop.example"))
+
     def test_a_long_pause_has_its_end(self):
         self.begin()
         self.assertRegex(self.type("pause --from eve --for 340d"), "^Paused until (?!you)")

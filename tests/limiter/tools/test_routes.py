@@ -67,6 +67,12 @@ class Postfix(RoutesCase):
         self.all_say(is_held=True)
         self.assertIn("NOT paused on this host: --to far.example", self.type(f"resume --to {RELAY}"))
 
+    def test_a_relay_hides_a_domain_from_a_stop(self):
+        self.type("override set 0 --domain far.example --for 1h")
+        self.assertRegex(self.type("status"), "^Stopped by an override, unless a relay takes it")
+        self.environment["relayhost"] = ""
+        self.assertRegex(self.type("status"), "^STOPPED by an override")
+
     def test_a_relay_hides_a_provider(self):
         self.all_say(False, "google", "gmail.com")
 

@@ -170,7 +170,7 @@ void stops_print(const struct stops *stops, const char *before) {
     }
 }
 
-bool stops_print_summary(FILE *out, const struct stops *stops) {
+bool stops_print_summary(FILE *out, const struct stops *stops, bool may_be_bypassed) {
     const uint32_t count = stops->stops.overrides;
 
     if (stops->is_drained) {
@@ -179,8 +179,10 @@ bool stops_print_summary(FILE *out, const struct stops *stops) {
     }
 
     if (count > 0) {
-        print_line(out, "STOPPED by an override: %s%s", name_stop(&stops->stops.override[0]).text,
-                   count > 1 ? ", and others." : ".");
+        print_line(out, "%s: %s%s",
+                   may_be_bypassed ? "Stopped by an override, unless a relay takes it"
+                                   : "STOPPED by an override",
+                   name_stop(&stops->stops.override[0]).text, count > 1 ? ", and others." : ".");
     }
     return count > 0;
 }

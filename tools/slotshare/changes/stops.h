@@ -41,10 +41,10 @@ void stops_drop_lasting(const struct bridge_client *client, struct stops *stops)
 /** Print each stop on a line that begins with `before`. */
 void stops_print(const struct stops *stops, const char *before);
 
-/** Print one line "STOPPED" for the drain and the stops. Scripts keep their "OK" beside the stop of
- * a receiver or a sender, so outside a terminal, only that of [global] counts.
+/** Print one line "STOPPED" for the drain and the stops.
+ * @param may_be_bypassed  a relay can take mail past the first stop
  * @return false: there are none */
-bool stops_print_summary(FILE *out, const struct stops *stops);
+bool stops_print_summary(FILE *out, const struct stops *stops, bool may_be_bypassed);
 
 /** Print a line for each mail server of this host that runs without slotshare, and that the gate
  * does not hold. @return false: there is none */

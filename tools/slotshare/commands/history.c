@@ -330,7 +330,9 @@ static int run_history(const struct command *self, int argc, char **argv) {
     } else if (found != NULL) {
         print_hours_of_each(answer, counter);
     } else {
-        fprintf(stderr, "%s: no limit of this name was used; 'slotshare history' lists all\n",
+        fprintf(stderr,
+                "%s: no limit of this name was used; 'slotshare history' lists all, and 'slotshare "
+                "sender' shows a sender\n",
                 self->program);
         status = EX_NOHOST;
     }

@@ -27,6 +27,8 @@
 #include "tools/slotshare/base/commands.h"
 #include "tools/slotshare/changes/stops.h"
 #include "tools/slotshare/host/bridge_client.h"
+#include "tools/slotshare/host/config_file.h"
+#include "tools/slotshare/limits/ineffective.h"
 #include "tools/slotshare/pause/relays.h"
 #include "tools/slotshare/status/problems.h"
 #include "tools/slotshare/status/quota_breakdown.h"
@@ -263,7 +265,12 @@ static bool print_stopped_mail(const struct settings *settings, FILE *out,
     if (left_out > 0) {
         fprintf(out, "  %zu more senders are paused. To see them, add --verbose.\n", left_out);
     }
-    const bool has_stops = stops_print_summary(out, &stops);
+
+    struct conf *conf = stops.stops.overrides > 0 ? config_read_in_force(client) : NULL;
+    const bool may_be_bypassed =
+        conf != NULL && override_misses_a_relay(conf, stops.stops.override);
+    const bool has_stops = stops_print_summary(out, &stops, may_be_bypassed);
+    conf_free(conf);
     stops_free(&stops);
     return has_pauses || has_stops;
 }

@@ -131,8 +131,9 @@ const json_t *explain_find_sender_at_limit(const struct findings *facts, slotsha
 /** The sender in an identity is a login, unless it has a prefix. Replace it by the envelope
  * sender or the local user of the same name if there is stronger evidence that this one is in
  * use, and then print a note on stderr.
- * @param text  the option --sender */
-void explain_choose_sender(const struct bridge_client *client, const char *text,
+ * @param text        the option --sender
+ * @param is_operand  it has come without that option, so the operator can have meant a recipient */
+void explain_choose_sender(const struct bridge_client *client, const char *text, bool is_operand,
                            char identity[SLOTSHARE_BINDING_MAX + 1]);
 
 /** Return whether the operand is a sender that is known, and no section, binding or receiver. */

@@ -251,6 +251,29 @@ void warn_of_ineffective_override(const struct bridge_client *client, const stru
     }
 }
 
+bool override_misses_a_relay(const struct conf *conf, const struct conf_override *override) {
+    const struct conf_limit section = conf_override_to_limit(override);
+    const struct conf_limit *named = section.scope == SLOTSHARE_SCOPE_LIMIT
+                                         ? section_find_named(conf, conf->limits, section.binding)
+                                         : NULL;
+    const struct conf_limit *limit = named != NULL ? named : &section;
+    if (!concerns_mail_server() || section_matches_receiver(conf, limit, NULL, NULL)) {
+        return false;
+    }
+
+    for (size_t i = 0; i < json_array_size(adapters_all()); i++) {
+        size_t k;
+        const json_t *hop;
+        json_array_foreach(json_object_get(routes_survey(server_at(i)), "next_hops"), k, hop) {
+            if (!field_is_true(hop, "is_direct") &&
+                misses_relay(conf, limit, field_text(hop, "name"), field_is_true(hop, "is_host"))) {
+                return true;
+            }
+        }
+    }
+    return false;
+}
+
 /* ---- tighter settings ---- */
 
 /* Return whether a [host] or [domain] takes precedence over [global] for a name of a [limit]. */
