@@ -51,6 +51,11 @@ class InACluster(unittest.TestCase):
                 return not found["would_admit"] and "unknown, because the bridge" in found["answer"]
             wait_for("the doubt", is_unknown)
 
+            worker = cluster.worker(cluster.nodes.index(idle))
+            cluster.take_until([worker], 1, 1)
+            worker.close()
+            wait_for("room again", lambda: explain(idle)["would_admit"])
+
     def test_a_host_that_is_down_holds_all_slots(self):
         with Served(limits=f'[host "{HOST}"]\nconnections = 6\n', drain="3600") as cluster:
             first, _, last = cluster.nodes
