@@ -130,8 +130,9 @@ PLACE_TEST(killed_anywhere_leaves_nothing, limits) {
     const struct slotshare_counter_stat stat = stat_of(handle, "host:hot");
     assert_int_equal(stat.in_use, LIMIT);
     assert_int_equal(stat.peak, LIMIT);
-    assert_int_equal(segment_of(handle).slots_used, LIMIT);
     while (segment_of(handle).owners_used > 1) { /* owners without slots are reclaimed later */
         assert_int_equal(slotshare_acquire_wait(handle, &hot, &slot[LIMIT], 100), SLOTSHARE_FULL);
     }
+    /* A process that died in a release can have lowered the count, and still have its record. */
+    assert_int_equal(segment_of(handle).slots_used, LIMIT);
 }
