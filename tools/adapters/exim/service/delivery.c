@@ -235,7 +235,7 @@ static void answer_with_decisive_limit(struct client *client, const char *verdic
 }
 
 /* Answer "no", and name the limit that refuses. If none does, because capacity has become free
- * meanwhile or is only reserved for other mail, name the last limit. */
+ * meanwhile or is only reserved for other mail, name them all. */
 static void answer_with_blocking_limit(struct service *service, struct client *client) {
     struct slotshare_explanation why;
     struct limits_view limits;
@@ -247,8 +247,11 @@ static void answer_with_blocking_limit(struct service *service, struct client *c
 
     part_of(&client->request)->logged_cause = lasting_cause(&client->request, &why, &limits);
     if (why.would_admit) {
-        const struct slotshare_limit *last = &why.counter[limits.bound[limits.count - 1].index];
-        client_append(client, "no mail waits for %s: other mail comes first\n", last->section);
+        for (unsigned i = 0; i < limits.count; i++) {
+            client_append(client, "%s %s", i == 0 ? "no mail waits for" : " or",
+                          why.counter[limits.bound[i].index].section);
+        }
+        client_append(client, ": other mail comes first\n");
     } else {
         answer_with_decisive_limit(client, "no", &why);
     }
