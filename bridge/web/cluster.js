@@ -45,7 +45,7 @@ function todayTable({counters, since, error}, isWanted) {
   shortened("full limits", full, shown => table("Full today",
     ["receiver", "#full for", "#from this host", "#longest wait of a process"], shown.map(c => [c.name,
       /,sender:\*(,|$)/.test(c.name) ? ["any sender ", make("span", {class: "quiet"}, nameOf(c.name).rest)] : counterLink(c.name),
-      duration(c.full_s), counted(c.sent, /[,-](message|recipient)s$/.exec(c.name)?.[1] ?? "connection"),
+      duration(c.full_s), counted(c.sent, /[,-](message|recipient)s$/.test(c.name) ? "message" : "connection"),
       c.longest_wait_ms > 0 ? duration(c.longest_wait_ms / 1000) : "–"])))];
 }
 

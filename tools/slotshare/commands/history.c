@@ -48,7 +48,7 @@ static const struct unit {
 } units[UNITS] = {
     [UNIT_CONNECTIONS] = {"connections", "CONNECTIONS"},
     [UNIT_MESSAGES] = {"messages", "MESSAGES"},
-    [UNIT_RECIPIENTS] = {"recipients", "RECIPIENTS"},
+    [UNIT_RECIPIENTS] = {"recipients", "MESSAGES"}, /* the bridge counts each message once */
 };
 
 static bool has_unit(const struct name_parts *counter, const struct unit *unit) {
@@ -359,7 +359,7 @@ const struct command command_history = {
         "\n"
         "The bridge keeps a week of this host, for 1000 limits. It stores that every five\n"
         "minutes, and when it ends. The time without a bridge does not count as full. Rate\n"
-        "limits count what was sent.\n"
+        "limits count what was sent; those for recipients count each message once.\n"
         "\n"
         "JSON: since (seconds since 1970), and counters, an array of name, limit, sent, refused,\n"
         "longest_wait_ms and full_s. With COUNTER also hours, an array of the same and at, the\n"
