@@ -25,14 +25,13 @@ void suggested_command_write_option(FILE *out, const char *option, const char *v
     }
 }
 
-/* Without its prefix, a login would also mean the local user of that name. */
-static void write_sender(FILE *out, const char *sender) {
-    char option[sizeof TYPED_LOGIN + SLOTSHARE_SENDER_MAX];
+struct suggested_sender suggested_command_name_sender(const char *sender) {
+    struct suggested_sender name;
     struct passwd_user user;
     const bool fits_user = *sender != '\0' && passwd_file_find_name(sender, &user);
 
-    (void)snprintf(option, sizeof option, "%s%s", fits_user ? TYPED_LOGIN : "", sender);
-    suggested_command_write_option(out, "sender", option);
+    (void)snprintf(name.text, sizeof name.text, "%s%s", fits_user ? TYPED_LOGIN : "", sender);
+    return name;
 }
 
 void suggested_command_write_section(FILE *out, const struct slotshare_section *names) {
@@ -40,7 +39,7 @@ void suggested_command_write_section(FILE *out, const struct slotshare_section *
 
     suggested_command_write_option(out, "limit", names->limit);
     suggested_command_write_option(out, "binding", from.binding);
-    write_sender(out, from.sender);
+    suggested_command_write_option(out, "sender", suggested_command_name_sender(from.sender).text);
     suggested_command_write_option(out, "address", from.address);
     suggested_command_write_option(out, "domain", names->domain);
     suggested_command_write_option(out, "host", names->host);

@@ -27,3 +27,11 @@ bool host_has_systemd(void);
 
 /** Write a command whose last word is quoted for a shell. */
 void suggested_command_format(char *out, size_t size, const char *words, const char *operand);
+
+struct suggested_sender {
+    char text[sizeof "login:" + SLOTSHARE_SENDER_MAX];
+};
+
+/** Name just one sender. Without its prefix, a login would also mean the local user of that name.
+ */
+struct suggested_sender suggested_command_name_sender(const char *sender);

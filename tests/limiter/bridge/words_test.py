@@ -171,6 +171,11 @@ class Contradictions(Host):
         self.assertIn("a new SENDER", self.type("explain customer@far.example"))
         self.assertNotIn("a new SENDER", self.type("explain bob@shop.example"))
 
+    def test_the_pause_of_a_login_spares_the_local_user(self):
+        self.begin()
+        self.send("--sender root --domain a.example --recipients 100")
+        self.assertIn("pause --from login:root", self.type("explain login:root"))
+
     def test_a_long_pause_has_its_end(self):
         self.begin()
         self.assertRegex(self.type("pause --from eve --for 340d"), "^Paused until (?!you)")

@@ -91,7 +91,8 @@ static void write_command_to_raise(FILE *line, const struct findings *facts,
 
     if (is_of_sender && name_split_counter(limit->counter, &name)) {
         fputs("\nto stop this sender:\t", line);
-        limit_command_write_pause(line, PAUSE_FROM, identity_split(name.connection.binding).sender,
+        const struct identity from = identity_split(name.connection.binding);
+        limit_command_write_pause(line, PAUSE_FROM, suggested_command_name_sender(from.sender).text,
                                   subject.name, subject.directory);
     }
 }
