@@ -73,6 +73,19 @@ class Postfix(RoutesCase):
         self.environment["relayhost"] = ""
         self.assertRegex(self.type("status"), "^STOPPED by an override")
 
+    def test_a_stop_is_warned_of_a_route(self):
+        self.environment["relayhost"] = ""
+        self.assertNotIn("relay", self.type("override set 0 --domain far.example --for 1h"))
+        self.table({"far.example": "smtp:[own.example]"})
+        self.assertIn("goes through a relay", self.type("override set 0 --domain far.example --for 2h"))
+
+    def test_the_relay_of_one_address_hides_its_domain(self):
+        self.environment["relayhost"] = ""
+        self.table({"vip@far.example": "smtp:[own.example]", "vip@near.example": "smtp:[other.example]"})
+        self.assertIn("pause --to own.example", self.type("pause --to far.example", FULL))
+        self.type("pause --to own.example")
+        self.type("pause --to far.example")
+
     def test_a_relay_hides_a_provider(self):
         self.all_say(False, "google", "gmail.com")
 

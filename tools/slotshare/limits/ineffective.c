@@ -222,45 +222,17 @@ bool relay_defeats_section(const char *server, const struct conf *conf, const ch
     return false;
 }
 
-void warn_of_ineffective_override(const struct bridge_client *client, const struct conf *conf,
-                                  const struct conf_override *override,
-                                  const struct slotshare_section *names) {
-    struct relay relay;
-    if (conf == NULL || !concerns_mail_server() || !find_hiding_relay(&relay)) {
-        return;
-    }
-
-    const struct conf_limit section = conf_override_to_limit(override);
-    const struct conf_limit *named =
-        names->limit != NULL ? section_find_named(conf, conf->limits, section.binding) : NULL;
-    const struct conf_limit *limit = named != NULL ? named : &section;
-    /* --limit with --domain selects the counter of one domain, which need not be the relay. */
-    const bool is_other_counter =
-        names->limit != NULL && names->domain != NULL && strcasecmp(names->domain, relay.name) != 0;
-    if (!is_other_counter && !misses_relay(conf, limit, relay.name, relay.is_host)) {
-        return;
-    }
-
-    warn_of_relay(conf, &relay, "this override");
-    if (override->limit == 0) {
-        const struct override_command stop = {
-            .names.domain = relay.name, .number = "0", .duration = "1h"};
-        fputs("  To stop all mail through the relay, type either:\n", stderr);
-        stops_print_pause_command(stderr, client, PAUSE_TO, relay.name);
-        stops_print_override_command(stderr, client, &stop);
-    }
-}
-
-bool override_misses_a_relay(const struct conf *conf, const struct conf_override *override) {
+/* Return the file's [limit] that an override names, or else the override's own section. */
+static struct conf_limit overridden_limit(const struct conf *conf,
+                                          const struct conf_override *override) {
     const struct conf_limit section = conf_override_to_limit(override);
     const struct conf_limit *named = section.scope == SLOTSHARE_SCOPE_LIMIT
                                          ? section_find_named(conf, conf->limits, section.binding)
                                          : NULL;
-    const struct conf_limit *limit = named != NULL ? named : &section;
-    if (!concerns_mail_server() || section_matches_receiver(conf, limit, NULL, NULL)) {
-        return false;
-    }
+    return named != NULL ? *named : section;
+}
 
+static bool misses_relay_of_this_host(const struct conf *conf, const struct conf_limit *limit) {
     for (size_t i = 0; i < json_array_size(adapters_all()); i++) {
         size_t k;
         const json_t *hop;
@@ -272,6 +244,75 @@ bool override_misses_a_relay(const struct conf *conf, const struct conf_override
         }
     }
     return false;
+}
+
+static bool misses_relay_of_member(const struct bridge_client *client, const struct conf *conf,
+                                   const struct conf_limit *limit) {
+    json_t *reply = bridge_ask_quietly(client->path, json_pack("{s:s}", "command", "pauses"));
+    bool misses = false;
+    size_t i, k;
+    const json_t *member, *way;
+
+    json_array_foreach(json_object_get(reply, "members"), i, member) {
+        json_array_foreach(json_object_get(json_object_get(member, "pauses"), "ways"), k, way) {
+            const char *relay = field_text(way, "relay");
+            misses |= *relay != '\0' && misses_relay(conf, limit, relay, /* is_host = */ true);
+        }
+    }
+    json_decref(reply);
+    return misses;
+}
+
+bool override_misses_a_relay(const struct bridge_client *client, const struct conf *conf,
+                             const struct conf_override *override) {
+    const struct conf_limit limit = overridden_limit(conf, override);
+    if (!concerns_mail_server() || section_matches_receiver(conf, &limit, NULL, NULL)) {
+        return false;
+    }
+    return misses_relay_of_this_host(conf, &limit) ||
+           (!client->is_single_host && misses_relay_of_member(client, conf, &limit));
+}
+
+/* @return whether the override misses the relay of all mail without another route */
+static bool warn_of_usual_relay(const struct bridge_client *client, const struct conf *conf,
+                                const struct conf_override *override,
+                                const struct slotshare_section *names) {
+    struct relay relay;
+    if (!concerns_mail_server() || !find_hiding_relay(&relay)) {
+        return false;
+    }
+
+    const struct conf_limit limit = overridden_limit(conf, override);
+    /* --limit with --domain selects the counter of one domain, which need not be the relay. */
+    const bool is_other_counter =
+        names->limit != NULL && names->domain != NULL && strcasecmp(names->domain, relay.name) != 0;
+    if (!is_other_counter && !misses_relay(conf, &limit, relay.name, relay.is_host)) {
+        return false;
+    }
+
+    warn_of_relay(conf, &relay, "this override");
+    if (override->limit == 0) {
+        const struct override_command stop = {
+            .names.domain = relay.name, .number = "0", .duration = "1h"};
+        fputs("  To stop all mail through the relay, type either:\n", stderr);
+        stops_print_pause_command(stderr, client, PAUSE_TO, relay.name);
+        stops_print_override_command(stderr, client, &stop);
+    }
+    return true;
+}
+
+void warn_of_ineffective_override(const struct bridge_client *client, const struct conf *conf,
+                                  const struct conf_override *override,
+                                  const struct slotshare_section *names) {
+    if (conf == NULL || warn_of_usual_relay(client, conf, override, names)) {
+        return;
+    }
+    if (override->limit == 0 && override_misses_a_relay(client, conf, override)) {
+        fputs(
+            "warning: some mail goes through a relay, and this override can miss that. A pause of "
+            "the receiver checks its routes: see 'slotshare pause --help'\n",
+            stderr);
+    }
 }
 
 /* ---- tighter settings ---- */

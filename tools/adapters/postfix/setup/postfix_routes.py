@@ -174,7 +174,18 @@ class Router:
         own = self.own_entries([domain.lower() for domain in domains])
         usual = self.usual_route(sender)
         distinct = {found: self.own_route(*found, sender) for found in set(own.values())}
-        return [self.qualify(domain, distinct[own[domain.lower()]] if domain.lower() in own else usual) for domain in domains]
+        found = [self.qualify(domain, distinct[own[domain.lower()]] if domain.lower() in own else usual) for domain in domains]
+
+        of_addresses = self.relays_of_addresses() if sender is None else {}
+        return [route._replace(relays=[*route.relays, *of_addresses.get(domain.lower(), ())]) for domain, route in zip(domains, found)]
+
+    def relays_of_addresses(self) -> dict[str, list[Hop]]:
+        """Return by domain the relays that transport_maps has for single recipients."""
+        found: dict[str, list[Hop]] = {}
+        for key, entry in self.list_entries("transport_maps")[0].items():
+            if "@" in key:
+                found.setdefault(key.rpartition("@")[2].lower(), []).extend(parse_entry(entry).relays)
+        return found
 
     def relay_domains_bypass(self, usual: Route) -> bool:
         return self.setting("relay_domains") != "" and Route(hops_of(self.setting("relayhost"))).relay != usual.relay
