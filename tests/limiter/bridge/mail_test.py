@@ -43,7 +43,7 @@ class InACluster(page_test.Case):
                 self.assertNotIn("9,000", self.text("#queues"))
                 self.see("h1", "^OK. 9,000 messages wait$")
             with report(second, ROW, tried_only=True):
-                self.see("#queues", "2,105 or more 305 15% 5% 7 min 7 min or more .*Exim has not tried")
+                self.see("#queues", "2,105 or more 305 15% 5% 7m 7 min or more .*Exim has not tried")
             with report(second, ROW | {"stuck_s": 70}, warnings=[{"about": "expiry", "text": page_test.MARKUP}]):
                 self.see("h1[data-level=warning]", "^Warning: mta2: ")
                 self.see("#tasks", "mta2: Postfix needs attention.*<img src=x.*mta2: mail under limit:google is stuck")
