@@ -176,6 +176,12 @@ class Contradictions(Host):
         self.send("--sender root --domain a.example --recipients 100")
         self.assertIn("pause --from login:root", self.type("explain login:root"))
 
+    def test_clear_finds_the_override_of_a_senders_own_limit(self):
+        self.begin(1, LIMITS + '[limit "eves"]\nsenders = eve\nrecipient_rate = 30/day\n')
+        self.change("override set 0 --sender eve --limit eves --for 1h")
+        self.change("override clear --sender eve")
+        self.assertNotIn("eves", self.type("override list"))
+
     def test_a_long_pause_has_its_end(self):
         self.begin()
         self.assertRegex(self.type("pause --from eve --for 340d"), "^Paused until (?!you)")

@@ -22,6 +22,7 @@
 #include "shm/monitor/health/list.h"
 #include "shm/monitor/suggested_command.h"
 #include "tools/slotshare/adapters/adapters.h"
+#include "tools/slotshare/changes/override_list.h"
 #include "tools/slotshare/changes/stops.h"
 #include "tools/slotshare/host/config_file.h"
 #include "tools/slotshare/names/sender_option.h"
@@ -116,7 +117,21 @@ static bool find_counter(const struct search *search, const struct conf_limit *l
                SLOTSHARE_OK;
 }
 
-/* The weights of a rank. Each is greater than the sum of the lower ones. */
+static bool has_override(slotshare *handle, const struct conf_limit *limit) {
+    struct conf_changes changes = {0};
+    bool is_found = false;
+
+    (void)changes_read(handle, &changes);
+    for (uint32_t i = 0; i < changes.overrides && !is_found; i++) {
+        const struct conf_limit overridden = conf_override_to_limit(&changes.override[i]);
+        is_found = !changes.override[i].over && section_compare(&overridden, limit) == 0;
+    }
+    conf_changes_free(&changes);
+    return is_found;
+}
+
+/* The bits of a rank. `clear` means an override that exists. Otherwise, a limit of all the sender's
+ * mail is best, then one that was written for this sender, then one that was chosen before. */
 enum { OWN = 1, OF_CLUSTER = 2, OVERRIDDEN = 4, DEDICATED = 8, COVERS_ALL = 16, TO_CLEAR = 32 };
 
 /* Rank a limit as the place for an override of one sender.
@@ -131,7 +146,9 @@ static int rank_limit(const struct search *search, const struct conf_limit *limi
         return 0;
     }
     if (is_dedicated(search, limit, sender->here)) {
-        return DEDICATED;
+        const bool is_to_clear =
+            search->action == SENDER_CLEAR && has_override(search->handle, limit);
+        return is_to_clear ? DEDICATED + TO_CLEAR : DEDICATED;
     }
     if (!conf_counts_per_sender(limit) || limit->limit < 0 ||
         (sender->kind == SENDER_DOMAIN && (limit->parts & CONF_PART_SENDER_DOMAIN) == 0)) {
@@ -173,7 +190,7 @@ static struct own_limits rank_limits(const struct search *search, const struct t
         struct sender_counter names = *identity;
         const int rank = rank_limit(search, &search->conf->limit[i], sender, &names);
         own.count += rank > 0;
-        own.has_counter |= rank > 0 && rank != DEDICATED;
+        own.has_counter |= rank > 0 && (rank & DEDICATED) == 0;
         if (rank > best_rank) {
             best_rank = rank;
             own.best = &search->conf->limit[i];
