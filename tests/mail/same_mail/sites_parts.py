@@ -188,6 +188,26 @@ def parts_beside_a_hanging_primary(t: Trial) -> None:
     t.finish()
 
 
+@site(*EXIM, short=("exim-light",))
+def part_that_waits_for_its_sender(t: Trial) -> None:
+    """A part needs all of a receiver's rate, but waits for its sender's quota. It keeps no other mail from that receiver."""
+    t.options.nodes = 1
+    receiver_of(t)
+    t.limit(host="mx.one.example", recipients=(10, 3))
+    quota = t.limit(per="sender", scope=False, recipients=(15, 3600))
+    t.start(bridge=True)
+    (large,) = t.send([(SENDER, people(20))])
+    await_recipients(t, large, 10)
+    time.sleep(5)  # the rate has room for that part again
+
+    (bystander,) = t.send([(OTHER, people(1))])
+    t.until_arrived([bystander], "the other sender's message has arrived")
+    t.require("defer" not in (log := command(t, f"grep {bystander.queue_id} /var/log/exim4/mainlog")), log)
+    quota.recipients = 50, 3600
+    t.reload_limits()
+    t.finish()
+
+
 @site(*HARAKA)
 def limit_falls_below_waiting_mail(t: Trial) -> None:
     """A message is parked when its limit falls below its recipients, of whom some are unknown, and some greylisted."""

@@ -5,7 +5,8 @@
  *
  * Each such limit has at most one *claim*, which belongs to the oldest message with several
  * recipients that the limit has refused. Other mail passes until that message would have fitted
- * without it. From then on, other mail must leave the capacity that the claim needs. A claim ends
+ * without it, and while another limit holds that message for more than a window of this one. From
+ * then on, other mail must leave the capacity that the claim needs. A claim ends
  * when its message gets a slot, or is not refused again in time. All times are in ms of
  * service_clock().
  */
@@ -45,8 +46,10 @@ static struct claim *find_claim(const struct bound *bound) {
     return is_valid ? claim : NULL;
 }
 
-/* Claim a limit for this message, unless one that is about as old or older has the claim. */
-static void make_or_renew_claim(const struct request *request, const struct bound *bound) {
+/* Claim a limit for this message, unless one that is about as old or older has the claim.
+ * @param wait_ms  until all its limits admit the message */
+static void make_or_renew_claim(const struct request *request, const struct bound *bound,
+                                int64_t wait_ms) {
     const int64_t now_ms = service_clock();
     const struct claim wanted = {
         .cached.key = bound->id,
@@ -62,6 +65,7 @@ static void make_or_renew_claim(const struct request *request, const struct boun
 
     if (claim->part == wanted.part) {
         claim->cached.used_at = now_ms;
+        claim->fits_at = MAX(claim->fits_at, now_ms + wait_ms - bound->window_ms);
         claim->recipients = (int)count_recipients(request);
         claim->lapses_at = now_ms + MIN(bound->window_ms, UNROUTED_MS) + QUEUE_RUNS_MS;
         all_lapse_at = MAX(all_lapse_at, claim->lapses_at);
@@ -79,11 +83,18 @@ void large_message_note_request(struct service *service, const struct request *r
         return;
     }
 
+    int64_t wait_ms = 0;
+    for (unsigned i = 0; i < limits.count; i++) {
+        if (!limits.bound[i].admits) {
+            wait_ms = MAX(wait_ms, limits.bound[i].retry_ms);
+        }
+    }
+
     for (unsigned i = 0; i < limits.count; i++) {
         const struct bound *bound = &limits.bound[i];
         if (bound->unit == SLOTSHARE_UNIT_RECIPIENTS && !bound->admits &&
             request->recipients <= bound->limit) {
-            make_or_renew_claim(request, bound);
+            make_or_renew_claim(request, bound, wait_ms);
         }
     }
 }
