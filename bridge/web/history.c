@@ -220,12 +220,14 @@ static bool counter_is_full(const struct slotshare_counter_stat *stat, uint32_t 
     return refused > 0 && stat->in_use >= stat->share;
 }
 
-/* The hash distinguishes a counter from another one that had its entry of history.seen before. */
+/* The hash distinguishes a counter from another one that had its entry of history.seen before. It
+ * leaves out the name of a [limit], because a renamed quota keeps its counters and their totals. */
 static uint32_t hash_counter_name(const char *name) {
     enum { MULTIPLIER = 31 };
+    const char *parts = strncmp(name, "limit:", strlen("limit:")) == 0 ? strchr(name, ',') : NULL;
     uint32_t hash = 0;
 
-    for (const char *c = name; *c != '\0'; c++) {
+    for (const char *c = parts != NULL ? parts : name; *c != '\0'; c++) {
         hash = MULTIPLIER * hash + (unsigned char)*c;
     }
     return hash;
@@ -272,7 +274,8 @@ static struct sighting note_sighting(struct history *history,
                                             .takes = (uint32_t)stat->takes,
                                             .refusals = (uint32_t)stat->refusals}};
 
-    if (seen->name_hash == sighting.current.name_hash) {
+    if (seen->name_hash == sighting.current.name_hash && seen->takes <= sighting.current.takes &&
+        seen->refusals <= sighting.current.refusals) {
         sighting.previous = *seen;
     }
     /* The stand-in for another node's counter has no totals, and no index of its own. */

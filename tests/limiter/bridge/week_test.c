@@ -55,6 +55,20 @@ static void full_below_the_limit(void **state) {
     free(history);
 }
 
+static void renamed_quota_counts_once(void **state) {
+    struct history *history = history_open((struct history_storage){0});
+    (void)state;
+    for (uint64_t i = 0; i < 2; i++) {
+        history_begin_sample(history, BEGIN + 5 * i);
+        add(history, "limit:each,sender:bob,messages", 44 * i, 0, 0);
+    }
+    history_begin_sample(history, BEGIN + 10);
+    add(history, "limit:basic,sender:bob,messages", 52, 1, 0);
+
+    expect(history, 24, "limit:basic,sender:*,messages", 8, 1, 0);
+    free(history);
+}
+
 static void evicted_counter_begins_again(void **state) {
     struct slotshare_counter_stat stat = {.name = "rare", .limit = 5, .share = 5, .takes = 1};
     struct history *history = history_open((struct history_storage){0});
@@ -248,6 +262,7 @@ static void senders_have_one_total(void **state) {
 
 int main(void) {
     const struct CMUnitTest tests[] = {cmocka_unit_test(sums),
+                                       cmocka_unit_test(renamed_quota_counts_once),
                                        cmocka_unit_test(evicted_counter_begins_again),
                                        cmocka_unit_test(full_below_the_limit),
                                        cmocka_unit_test(senders_have_one_total),
