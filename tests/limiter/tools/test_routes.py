@@ -77,7 +77,7 @@ class Postfix(RoutesCase):
         self.environment["relayhost"] = ""
         self.assertNotIn("relay", self.type("override set 0 --domain far.example --for 1h"))
         self.table({"far.example": "smtp:[own.example]"})
-        self.assertIn("goes through a relay", self.type("override set 0 --domain far.example --for 2h"))
+        self.assertIn("a relay can take mail past", self.type("override set 0 --domain far.example --for 2h"))
 
     def test_the_relay_of_one_address_hides_its_domain(self):
         self.environment["relayhost"] = ""

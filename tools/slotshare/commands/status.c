@@ -268,7 +268,7 @@ static bool print_stopped_mail(const struct settings *settings, FILE *out,
 
     struct conf *conf = stops.stops.overrides > 0 ? config_read_in_force(client) : NULL;
     const bool may_be_bypassed =
-        conf != NULL && override_misses_a_relay(client, conf, stops.stops.override);
+        conf != NULL && override_may_miss_relay(client, conf, stops.stops.override);
     const bool has_stops = stops_print_summary(out, &stops, may_be_bypassed);
     conf_free(conf);
     stops_free(&stops);

@@ -246,31 +246,13 @@ static bool misses_relay_of_this_host(const struct conf *conf, const struct conf
     return false;
 }
 
-static bool misses_relay_of_member(const struct bridge_client *client, const struct conf *conf,
-                                   const struct conf_limit *limit) {
-    json_t *reply = bridge_ask_quietly(client->path, json_pack("{s:s}", "command", "pauses"));
-    bool misses = false;
-    size_t i, k;
-    const json_t *member, *way;
-
-    json_array_foreach(json_object_get(reply, "members"), i, member) {
-        json_array_foreach(json_object_get(json_object_get(member, "pauses"), "ways"), k, way) {
-            const char *relay = field_text(way, "relay");
-            misses |= *relay != '\0' && misses_relay(conf, limit, relay, /* is_host = */ true);
-        }
-    }
-    json_decref(reply);
-    return misses;
-}
-
-bool override_misses_a_relay(const struct bridge_client *client, const struct conf *conf,
+bool override_may_miss_relay(const struct bridge_client *client, const struct conf *conf,
                              const struct conf_override *override) {
     const struct conf_limit limit = overridden_limit(conf, override);
     if (!concerns_mail_server() || section_matches_receiver(conf, &limit, NULL, NULL)) {
         return false;
     }
-    return misses_relay_of_this_host(conf, &limit) ||
-           (!client->is_single_host && misses_relay_of_member(client, conf, &limit));
+    return !client->is_single_host || misses_relay_of_this_host(conf, &limit);
 }
 
 /* @return whether the override misses the relay of all mail without another route */
@@ -307,11 +289,10 @@ void warn_of_ineffective_override(const struct bridge_client *client, const stru
     if (conf == NULL || warn_of_usual_relay(client, conf, override, names)) {
         return;
     }
-    if (override->limit == 0 && override_misses_a_relay(client, conf, override)) {
-        fputs(
-            "warning: some mail goes through a relay, and this override can miss that. A pause of "
-            "the receiver checks its routes: see 'slotshare pause --help'\n",
-            stderr);
+    if (override->limit == 0 && override_may_miss_relay(client, conf, override)) {
+        fputs("warning: a relay can take mail past this override. A pause of the receiver checks "
+              "its routes: see 'slotshare pause --help'\n",
+              stderr);
     }
 }
 

@@ -16,8 +16,8 @@ void warn_of_ineffective_override(const struct bridge_client *client, const stru
                                   const struct conf_override *override,
                                   const struct slotshare_section *names);
 
-/** Return whether some host has a relay to which an override does not apply. */
-bool override_misses_a_relay(const struct bridge_client *client, const struct conf *conf,
+/** Return whether an override may miss a relay: one of this host, or any of another member. */
+bool override_may_miss_relay(const struct bridge_client *client, const struct conf *conf,
                              const struct conf_override *override);
 
 /** Return whether a mail server of this host certainly sends all mail of a section through *relay,
