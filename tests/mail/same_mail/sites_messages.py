@@ -180,6 +180,25 @@ def message_that_waits_for_no_limit(t):
     t.finish(flush=True)
 
 
+@site(*POSTFIX, short=POSTFIX)
+def message_with_a_route_of_its_own(t):
+    """One recipient's mail goes through a relay, which is paused. `explain` follows that route, and the domain's other mail leaves."""
+    t.receiver("mx.one.example", "one.example", message_s=0)
+    t.receiver("relay.example", message_s=0)
+    t.limit(host="mx.one.example", connections=5)
+    t.options.nodes = 1
+    t.start(transport_maps="inline:{vip@one.example=smtp:[relay.example]}")
+
+    if t.with_slotshare:
+        typed(t, "slotshare pause --to relay.example")
+    relayed, direct = t.send([(BOB, "vip@one.example"), (BOB, "other@one.example")])
+    t.until_arrived([direct], "the other recipient has its mail")
+    if t.with_slotshare:
+        until_explained(t, relayed.queue_id, "mail is PAUSED: --to relay.example")
+        typed(t, "slotshare resume --to relay.example")
+    t.finish()
+
+
 @site(*POSTFIX)
 def message_of_a_hanging_postfix(t):
     """`explain` ends although postcat hangs, and claims nothing. A limit whose name looks like an ID is still found."""

@@ -36,6 +36,7 @@ bool routes_hide_domains(const char *server);
 void routes_find(const char *server, json_t *domains);
 
 /** Find the first relay of one domain. A server that cannot be asked has none.
+ * @param domain  or a whole address
  * @param sender  the envelope sender; "": unknown */
 struct relay routes_find_one(const char *server, const char *domain, const char *sender);
 

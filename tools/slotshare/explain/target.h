@@ -28,17 +28,21 @@ struct target {
     char counter[SLOTSHARE_COUNTER_MAX + 1];
 };
 
+struct envelope {
+    const char *sender, *recipient;
+};
+
 /**
  * Find what the text names.
  *
  * @param snapshot  of all counters, including idle ones; NULL: the limits are from a file
  * @param typed     the operand, with the file, for limits that have counted nothing
  * @param binding   with its sender, if any; "", or only a sender: any binding
- * @param envelope  the envelope sender, which can choose the route; NULL: guess it from the sender
+ * @param envelope  which can choose the route; NULL: guess its sender from the binding
  * @param server    name server, as for mx_look_up()
  * @param out       free() its mx.host in any case
  * @return the exit status; other than EX_OK: after a message
  */
 int target_find(const char *program, const struct limits *limits, const struct snapshot *snapshot,
-                const struct typed_name *typed, const char *binding, const char *envelope,
-                const char *server, struct target *out);
+                const struct typed_name *typed, const char *binding,
+                const struct envelope *envelope, const char *server, struct target *out);

@@ -84,7 +84,7 @@ def main() -> None:
     def find(domains: list[str], _: str | None) -> list[Route]:
         if status != 0:
             return [Route(doubt=f"'{program()} -bP routers' fails")] * len(domains)
-        addresses = [LOCAL_PART + domain.lower() for domain in domains]
+        addresses = [LOCAL_PART + domain.rpartition("@")[2].lower() for domain in domains]
         output = routes.run(program(), "-bt", *addresses)[1]
         results = dict(re.findall(r"(?m)^(\S+)(?: is undeliverable.*)?\n((?: .*\n)*)", output))
         return [route_of(results.get(address), routers) for address in addresses]

@@ -170,14 +170,25 @@ class Router:
             return self.with_relayhost(parse_entry(entry), sender, [])
         return parse_entry(entry)._replace(is_certain=True)
 
-    def find(self, domains: list[str], sender: str | None) -> list[Route]:
-        own = self.own_entries([domain.lower() for domain in domains])
+    def find(self, names: list[str], sender: str | None) -> list[Route]:
+        """names: domains, or whole addresses. Without a sender, the route of a domain has the relays of any mail to it."""
+        domains = {name: name.rpartition("@")[2].lower() for name in names}
+        own = self.own_entries(list(domains.values()))
         usual = self.usual_route(sender)
         distinct = {found: self.own_route(*found, sender) for found in set(own.values())}
-        found = [self.qualify(domain, distinct[own[domain.lower()]] if domain.lower() in own else usual) for domain in domains]
+        of_address = self.first_entries("transport_maps", {name: [name] for name in names if "@" in name})
+        other_relays = self.relays_of_addresses() if sender is None else {}
 
-        of_addresses = self.relays_of_addresses() if sender is None else {}
-        return [route._replace(relays=[*route.relays, *of_addresses.get(domain.lower(), ())]) for domain, route in zip(domains, found)]
+        found = []
+        for name in names:
+            domain = domains[name]
+            if of_address.get(name, ":") != ":":
+                route = self.own_route("transport_maps", of_address[name], sender)
+            else:
+                route = distinct[own[domain]] if domain in own else usual
+            route = self.qualify(domain, route)
+            found.append(route._replace(relays=[*route.relays, *other_relays.get(domain, ())]))
+        return found
 
     def relays_of_addresses(self) -> dict[str, list[Hop]]:
         """Return by domain the relays that transport_maps has for single recipients."""
