@@ -7,7 +7,7 @@ import os
 import time
 import unittest
 
-from kit.support import BUILD, CONFIG, Case, eventually
+from kit.support import BUILD, CONFIG, SLOTSHARE, Case, eventually
 from test_socket_exim import request
 
 
@@ -36,6 +36,24 @@ class LargeMessageTest(Case):
         eventually("small mail leaves", lambda: self.deliver(next(names), 1))
         eventually("the large one leaves", queue_run)
         eventually("small mail leaves again", lambda: self.deliver(next(names), 1))
+
+    def test_nor_after_another_limit_has_held_it(self):
+        """That limit would have held it for a minute, but is raised."""
+        os.mkdir(self.path("run"))
+        limits = CONFIG + '[host "rate.example"]\nrecipient_rate = 50/3\n[limit "slow"]\nrecipient_rate = {}/60\n'
+        config = self.config(limits.format(60))
+        self.start(os.path.join(BUILD, "bin", "slotshare-socket"), "--socket", self.path("run/socket"), "--config", config)
+        eventually("the service listens", lambda: request(self.path("run/socket"), "hello"))
+        eventually("earlier mail leaves", lambda: self.deliver("earlier", 40))
+        self.assertFalse(self.deliver("large", 50))
+        self.assertEqual(self.call(SLOTSHARE, "reload", "--config", self.config(limits.format(5000)))[0], 0)
+
+        def queue_run(number):
+            for k in range(5):
+                time.sleep(0.4)
+                self.deliver(f"small{number}-{k}", 1)
+            return self.deliver("large", 50)
+        self.assertTrue(any(map(queue_run, range(12))))
 
     def test_haraka_learns_how_many_recipients_ever_fit(self):
         def most(host, recipients):

@@ -30,6 +30,7 @@ static struct claim {
     int recipients;       /* the capacity that the message needs */
     int64_t arrived_at;   /* when the message entered the queue */
     int64_t fits_at;      /* when it would fit without further mail; other mail passes until then */
+    int64_t needed_at;    /* a window before its other limits admit it, as of its last refusal */
     int64_t lapses_at;    /* when the claim ends, unless it is renewed */
 } claims[CLAIMS];
 
@@ -65,7 +66,7 @@ static void make_or_renew_claim(const struct request *request, const struct boun
 
     if (claim->part == wanted.part) {
         claim->cached.used_at = now_ms;
-        claim->fits_at = MAX(claim->fits_at, now_ms + wait_ms - bound->window_ms);
+        claim->needed_at = now_ms + wait_ms - bound->window_ms;
         claim->recipients = (int)count_recipients(request);
         claim->lapses_at = now_ms + MIN(bound->window_ms, UNROUTED_MS) + QUEUE_RUNS_MS;
         all_lapse_at = MAX(all_lapse_at, claim->lapses_at);
@@ -114,7 +115,7 @@ static bool must_leave_capacity(const struct request *request, const struct boun
     if (claim == NULL || claim->part == key_of_part(request)) {
         return false;
     }
-    if (service_clock() <= claim->fits_at) {
+    if (service_clock() <= MAX(claim->fits_at, claim->needed_at)) {
         return false;
     }
     /* A claim that exceeds this host's share holds nothing back: the share may never grow. */
