@@ -402,6 +402,12 @@ void history_add(struct history *history, const struct slotshare_counter_stat *s
         begin_baseline(history, series, stat, &sighting.current, &sighting.previous);
     }
 
+    /* A wait under the former name of a quota adds a stand-in after the counter itself. */
+    if (series->last_sample == history->samples) {
+        return;
+    }
+    series->last_sample = history->samples;
+
     /* A counter with another index was evicted from the segment, and counts from 0 again. */
     if (series->encoded_index != INDEX_UNKNOWN &&
         series->encoded_index != ENCODE_INDEX(stat->index)) {

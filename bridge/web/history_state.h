@@ -39,6 +39,7 @@ struct series {
     uint64_t prior_score;     /* retention_score() of its counter's totals when it was added */
     uint64_t added_hour;
     bool is_total;        /* it has got the counter of a sender since the bridge has started */
+    uint32_t last_sample; /* the last sample that has had its counter */
     uint32_t full_sample; /* the last sample that has counted it as full */
     struct hour hour[HISTORY_HOURS]; /* by the number of the hour % HISTORY_HOURS */
     uint32_t encoded_index;          /* ENCODE_INDEX() of its counter, or INDEX_UNKNOWN */

@@ -69,6 +69,22 @@ static void renamed_quota_counts_once(void **state) {
     free(history);
 }
 
+/* A wait under the former name of a quota finds no counter, and adds a stand-in for the new one. */
+static void stand_in_keeps_the_baseline(void **state) {
+    struct slotshare_counter_stat stat = {.name = "limit:a,messages", .limit = 5, .index = 7};
+    struct history *history = history_open((struct history_storage){0});
+    (void)state;
+    for (uint64_t i = 0; i < 3; i++) {
+        history_begin_sample(history, BEGIN + 5 * i);
+        stat.takes = 8 + i;
+        history_add(history, &stat);
+        add(history, stat.name, 0, 0, 0);
+    }
+
+    expect(history, 24, stat.name, 2, 0, 0);
+    free(history);
+}
+
 static void evicted_counter_begins_again(void **state) {
     struct slotshare_counter_stat stat = {.name = "rare", .limit = 5, .share = 5, .takes = 1};
     struct history *history = history_open((struct history_storage){0});
@@ -263,6 +279,7 @@ static void senders_have_one_total(void **state) {
 int main(void) {
     const struct CMUnitTest tests[] = {cmocka_unit_test(sums),
                                        cmocka_unit_test(renamed_quota_counts_once),
+                                       cmocka_unit_test(stand_in_keeps_the_baseline),
                                        cmocka_unit_test(evicted_counter_begins_again),
                                        cmocka_unit_test(full_below_the_limit),
                                        cmocka_unit_test(senders_have_one_total),
