@@ -68,7 +68,9 @@ def dead_list(t, **settings):
         t.each("kill_slotshare")  # the next watcher knows the mail only from the reasons in the queue
         t.limits[0].recipients = 1000, 3600
         t.reload_limits()
-    t.finish()
+        t.until_arrived(flood, "the rest has left by itself")
+    # That has reloaded Postfix. The file of a delivery that was under way then stays until its next retry.
+    t.finish(flush=t.with_slotshare)
 
 
 @site(*POSTFIX, short=POSTFIX)
