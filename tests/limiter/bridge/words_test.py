@@ -180,7 +180,14 @@ class Contradictions(Host):
         self.begin(1, LIMITS + '[limit "eves"]\nsenders = eve\nrecipient_rate = 30/day\n')
         self.change("override set 0 --sender eve --limit eves --for 1h")
         self.change("override clear --sender eve")
-        self.assertNotIn("eves", self.type("override list"))
+        self.assertNotIn("eve", self.type("override list"))
+
+    def test_clear_ends_all_overrides_of_a_sender(self):
+        self.begin(3, LIMITS + '[limit "eves"]\nsenders = eve\nrecipient_rate = 30/day\n')
+        for sender, limit in ("eve", "eves"), ("eve", "hourly"), ("ann", "hourly"):
+            self.change(f"override set 50 --sender login:{sender} --limit {limit} --for 1h")
+        self.assertEqual(self.node.ask("override", "clear", "--sender", "eve")[0], 0)
+        self.assertRegex(self.type("override list"), r"^(?!(?s:.*)eve)(?s:.*)sender ann")
 
     def test_a_long_pause_has_its_end(self):
         self.begin()

@@ -391,7 +391,8 @@ void override_print_effects_of_set(const struct settings *settings,
 
 void override_print_effects_of_clear(const struct settings *settings,
                                      const struct conf_override *override, int status) {
-    if (status == EX_OK && settings->sender != NULL) {
+    if (status == EX_OK && settings->sender != NULL &&
+        settings->sender_names.further_overrides == 0) {
         print_line(stdout, "%s has the limit of the file again; what it has sent still counts",
                    settings->sender);
     }

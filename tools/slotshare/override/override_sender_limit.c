@@ -177,6 +177,7 @@ static int rank_limit(const struct search *search, const struct conf_limit *limi
 struct own_limits {
     unsigned count;
     bool has_counter;              /* one of them is a per-sender limit */
+    unsigned to_clear;             /* of them have an override, if the action is SENDER_CLEAR */
     const struct conf_limit *best; /* NULL: there is none */
     struct sender_counter names;   /* of that one */
 };
@@ -190,6 +191,7 @@ static struct own_limits rank_limits(const struct search *search, const struct t
         struct sender_counter names = *identity;
         const int rank = rank_limit(search, &search->conf->limit[i], sender, &names);
         own.count += rank > 0;
+        own.to_clear += (rank & TO_CLEAR) != 0;
         own.has_counter |= rank > 0 && (rank & DEDICATED) == 0;
         if (rank > best_rank) {
             best_rank = rank;
@@ -319,6 +321,7 @@ static const struct conf_limit *choose_limit(const struct search *search,
         adapters_warn_of_lost_logins(client);
     }
     *found = own.names;
+    found->further_overrides = own.to_clear > 0 ? own.to_clear - 1 : 0;
     return own.best;
 }
 

@@ -9,9 +9,10 @@
 struct sender_counter {
     char identity[SLOTSHARE_BINDING_MAX + 1], limit[SLOTSHARE_BINDING_MAX + 1];
     char counter[SLOTSHARE_COUNTER_MAX + 1]; /**< "": not known, or a whole section is meant */
+    unsigned further_overrides; /**< for SENDER_CLEAR: those in other limits of the sender */
 };
 
-/** What an override does. To stop mail or to clear, any one of several limits serves. */
+/** What an override does. To stop mail, any one of several limits serves. */
 enum sender_action { SENDER_STOP, SENDER_SLOW, SENDER_CLEAR };
 
 /**
