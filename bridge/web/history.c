@@ -322,8 +322,9 @@ static void add_to_hour(struct history *history, struct series *series,
     const int64_t wait_ms = MIN(stat->longest_wait_ms, UINT32_MAX);
     hour->sent += sent;
     hour->refused += refused;
-    hour->longest_wait_ms =
-        wait_ms > (int64_t)hour->longest_wait_ms ? (uint32_t)wait_ms : hour->longest_wait_ms;
+    if (wait_ms > (int64_t)hour->longest_wait_ms) {
+        hour->longest_wait_ms = (uint32_t)wait_ms;
+    }
 
     /* A limit that is full now counts as full for all the time since the last sample. In a total,
      * that counts once, however many senders are at their limit. */
@@ -336,7 +337,9 @@ static void add_to_hour(struct history *history, struct series *series,
 
     /* With a higher score, this series may no longer be the one to replace next. */
     series->score += retention_score((uint64_t)refused + full_s, sent);
-    history->victim = history->victim == series ? NULL : history->victim;
+    if (history->victim == series) {
+        forget_victim(history);
+    }
 
     if (stat->limit >= 0 && (sent > 0 || refused > 0 || counter_is_full(stat, /* refused = */ 0))) {
         series->used_hour = present_hour(history);
@@ -364,7 +367,9 @@ static void add_to_total(struct history *history, const struct slotshare_counter
 
     name_total(stat->name, name);
     struct series *total = history_find_series(history, name);
-    total = total != NULL ? total : add_series(history, name, stat);
+    if (total == NULL) {
+        total = add_series(history, name, stat);
+    }
     if (total == NULL) {
         return;
     }
