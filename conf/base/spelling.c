@@ -113,17 +113,20 @@ bool spelling_is_international(const char *sender) {
 }
 
 /* Guess what the sender was: remove the hash, and put the pattern's bytes back. Return whether the
- * hash proves that wrong. */
+ * hash proves that wrong. A name without a hash has lost no byte, so its '_' was one. */
 static bool hash_is_of_other_domain(const char *sender, const char *unicode, const char *listed) {
     char original[SLOTSHARE_SENDER_MAX + 1];
     char name[SLOTSHARE_SENDER_MAX + 1];
     const char *at = strrchr(sender, '@');
     const bool may_be_cut = strlen(sender) >= SLOTSHARE_SENDER_MAX;
 
-    if (may_be_cut || at == NULL || at - sender < SENDER_HASH_BYTES ||
-        at[-SENDER_HASH_BYTES] != '~') {
+    if (may_be_cut) {
         return false;
     }
+    if (at == NULL || at - sender < SENDER_HASH_BYTES || at[-SENDER_HASH_BYTES] != '~') {
+        return true;
+    }
+
     char *domain = mempcpy(original, sender, (size_t)(at - sender) - SENDER_HASH_BYTES);
     char *end = stpcpy(domain, at);
 

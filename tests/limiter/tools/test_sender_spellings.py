@@ -62,11 +62,11 @@ class Spellings(PauseCase):
         self.begin()
         for domain in UNICODE, ASCII:
             for listed, user in ("*@", "bob@"), ("bob@", "bob@"), ("*.", "bob@eu."):
-                senders = [user + each for each in (UNICODE, ASCII, IN_EXIM, "bächer.example", "bucher.example")]
+                senders = [user + each for each in (UNICODE, ASCII, IN_EXIM, "bächer.example", "b__cher.example", "bucher.example")]
                 for mark in "", "!":
                     with self.subTest(mark + listed + domain):
                         self.reload(f'[limit "shop"]\nsenders = {mark}{listed}{domain}\nmessage_rate = 0\n')
-                        is_counted = [not mark] * 3 + [bool(mark)] * 2
+                        is_counted = [not mark] * 3 + [bool(mark)] * 3
                         self.assertEqual([not self.leaves(sender) for sender in senders], is_counted)
                         views = [json.loads(self.call(SLOTSHARE, "sender", "--json", sender)[1]) for sender in senders]
                         self.assertEqual([bool(view["senders"][0]["limits"]) for view in views], is_counted)
@@ -93,7 +93,8 @@ class Spellings(PauseCase):
 
     @needs_adapters
     def test_queued_mail_is_selected_by_any(self):
-        queue = [f"from:bob@{UNICODE}\nbob@{UNICODE}", f"from:bob@{ASCII}\nbob@{ASCII}", f"bob@{IN_EXIM}\neve@shop.example"]
+        queue = [f"from:bob@{UNICODE}\nbob@{UNICODE}", f"from:bob@{ASCII}\nbob@{ASCII}", f"bob@{IN_EXIM}\neve@shop.example",
+                 "from:bob@b__cher.example\nbob@b__cher.example"]
         for typed, selected in ((f"from:bob@{UNICODE}", "01"), (f"bob@{ASCII}", "012"), (f"login:bob@{ASCII}", "2"), (f"@{UNICODE}", "012"),
                                 (f"<bob@{UNICODE}>", "012"), (f"address:bob@{UNICODE}", "01"), (f"address:*@{UNICODE}.", "01")):
             out = subprocess.check_output([SELECT, typed], input="\0".join(queue) + "\0", encoding="utf-8")
