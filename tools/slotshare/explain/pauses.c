@@ -5,7 +5,9 @@
 #include <inttypes.h>
 #include <strings.h>
 
+#include "conf/base/address_name.h"
 #include "conf/base/sender.h"
+#include "conf/check/typed_name.h"
 #include "shm/monitor/pauses.h"
 #include "tools/slotshare/explain/advice.h"
 #include "tools/slotshare/pause/relays.h"
@@ -96,32 +98,61 @@ bool explain_write_verdict_paused(FILE *line, const struct findings *facts) {
     return is_paused || gap != NULL;
 }
 
-void explain_write_other_pauses(FILE *line, const struct findings *facts) {
+/* Return whether a pause may hold the mail by a name that the question does not give. */
+typedef bool pause_test(const struct findings *facts, const struct pause_name *name);
+
+static bool has_receiver(const struct findings *facts) {
+    return *facts->connection.domain != '\0' && *facts->connection.host != '\0';
+}
+
+static bool is_of_omitted_name(const struct findings *facts, const struct pause_name *name) {
+    if (name->kind == PAUSE_FROM) {
+        return *identity_split(facts->connection.binding).sender == '\0';
+    }
+    return !has_receiver(facts);
+}
+
+/* A login or a local user can write any envelope sender, and a pause of that holds the mail. */
+static bool is_of_possible_envelope(const struct findings *facts, const struct pause_name *name) {
+    const char *sender = identity_split(facts->connection.binding).sender;
+    struct typed_name paused;
+
+    if (*sender == '\0' || sender_is_address(sender) || name->kind != PAUSE_FROM) {
+        return false;
+    }
+    return typed_name_read_sender(name->value, &paused) && *paused.envelope != '\0';
+}
+
+/* Write a clause with the pauses that pass the test, unless there are none. */
+static void write_pauses(FILE *line, const struct findings *facts, pause_test *may_hold,
+                         const char *beginning) {
     enum { NAMED_MAX = 3 };
-    const bool has_sender = *identity_split(facts->connection.binding).sender != '\0';
-    const bool has_receiver = *facts->connection.domain != '\0' && *facts->connection.host != '\0';
     unsigned count = 0;
     size_t i;
     const json_t *pause;
 
-    if (!has_receiver) {
-        find_gaps_once(facts);
-    }
     json_array_foreach(facts->snapshot.pauses, i, pause) {
         const struct pause_name name = pause_name_of_counter(field_text(pause, "counter"));
-        const bool is_ruled_out = name.kind == PAUSE_FROM ? has_sender : has_receiver;
-        if (is_ruled_out || stops_find_gap(pause, GAP_RELAY) != NULL ||
+        if (!may_hold(facts, &name) || stops_find_gap(pause, GAP_RELAY) != NULL ||
             holds_mail_in_question(facts, &name)) {
             continue;
         }
 
         if (count < NAMED_MAX) {
-            fprintf(line, "%s%s", count == 0 ? "\nsome mail is PAUSED: " : ", ",
-                    field_text(pause, "pause"));
+            fprintf(line, "%s%s", count == 0 ? beginning : ", ", field_text(pause, "pause"));
         }
         count++;
     }
     if (count > NAMED_MAX) {
         fprintf(line, ", and %u more", count - NAMED_MAX);
     }
+}
+
+void explain_write_other_pauses(FILE *line, const struct findings *facts) {
+    if (!has_receiver(facts)) {
+        find_gaps_once(facts);
+    }
+    write_pauses(line, facts, is_of_omitted_name, "\nsome mail is PAUSED: ");
+    write_pauses(line, facts, is_of_possible_envelope,
+                 "\nif it writes one of these envelope senders, that mail is paused: ");
 }
