@@ -32,6 +32,12 @@
  * first. */
 #define RETRY_MS_UNKNOWN (INT64_MAX / 2)
 
+/** A limit for senders that may delay the mail to a receiver. */
+struct held_sender {
+    const json_t *row; /**< in the table of mail; NULL: there is no such limit */
+    bool is_full;      /**< otherwise, it is only known to have queued mail */
+};
+
 struct findings {
     const struct bridge_client *client;     /* says which segment to read */
     struct target target;                   /* what the operand has been resolved to */
@@ -61,12 +67,12 @@ struct findings {
     json_t *quota[SLOTSHARE_LIMITS_MAX];
     const json_t *queue; /* the row of the longest queue under `why`, on all hosts; NULL: none */
     struct mail_figures local_mail; /* this host's mail, added up over the limits of `why` */
-    const json_t *held_sender;      /* the row from explain_find_sender_at_limit() */
-    struct problem_list problems;   /* those of `status` that concern this mail (concern.h) */
-    const json_t *failing;          /* this mail's row with the most failures; NULL: none */
-    bool is_behind_relay;    /* target.relay takes the mail of the explained counter past it */
-    bool failing_is_shared;  /* that row also has other mail */
-    char bridge_error[1024]; /* error of the request to the bridge; "": none */
+    struct held_sender held_sender;
+    struct problem_list problems; /* those of `status` that concern this mail (concern.h) */
+    const json_t *failing;        /* this mail's row with the most failures; NULL: none */
+    bool is_behind_relay;         /* target.relay takes the mail of the explained counter past it */
+    bool failing_is_shared;       /* that row also has other mail */
+    char bridge_error[1024];      /* error of the request to the bridge; "": none */
 };
 
 /** Return whether the question is about a counter, and not about a connection. */
@@ -124,9 +130,9 @@ const struct slotshare_limit *explain_limit_of_winning_scope(const struct findin
 const json_t *explain_next_override_of_limit(const struct findings *facts,
                                              const struct slotshare_limit *limit, size_t *cursor);
 
-/** Return the row of the table of mail whose limit for senders is full, and counts mail to this
- * receiver. NULL: there is none, or the connection has a sender already. */
-const json_t *explain_find_sender_at_limit(const struct findings *facts, slotshare *handle);
+/** Find a limit for senders that counts mail to this receiver, and is full or has queued mail.
+ * There is none if the connection has a sender already. */
+struct held_sender explain_find_sender_at_limit(const struct findings *facts, slotshare *handle);
 
 /** The sender in an identity is a login, unless it has a prefix. Replace it by the envelope
  * sender or the local user of the same name if there is stronger evidence that this one is in

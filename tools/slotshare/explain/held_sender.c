@@ -23,35 +23,30 @@
 #include "tools/slotshare/explain/advice.h"
 #include "tools/slotshare/explain/explain.h"
 
-/* Return whether a row of the table of mail is that of a limit for senders which covers the
- * receiver, and is full. */
-static bool row_shows_full_limit(const struct findings *facts, const json_t *row,
-                                 const struct conf_limit *limit, slotshare *handle) {
+/* Return whether a row of the table of mail is that of this limit, which is one for senders and
+ * covers the receiver. */
+static bool is_row_of_limit(const struct findings *facts, const json_t *row,
+                            const struct conf_limit *limit) {
     const struct slotshare_connection *to = &facts->connection;
-    const char *row_name = field_text(row, "name");
     struct name_parts name;
 
     /* A [limit] keeps its name in the field `binding`. */
-    if (!conf_is_by_sender(limit) || !name_split_counter(row_name, &name) || name.limit == NULL ||
-        strcmp(name.limit, limit->binding) != 0) {
+    if (!conf_is_by_sender(limit) || !name_split_counter(field_text(row, "name"), &name) ||
+        name.limit == NULL || strcmp(name.limit, limit->binding) != 0) {
         return false;
     }
     /* NULL is a name that is not known. That matches only a section which needs no such name. */
-    if (!section_matches_receiver(facts->conf, limit, null_if_empty(to->domain),
-                                  null_if_empty(to->host))) {
-        return false;
-    }
+    return section_matches_receiver(facts->conf, limit, null_if_empty(to->domain),
+                                    null_if_empty(to->host));
+}
 
-    /* A sender's limit can be full on another host. This host sees that only by the queued mail. */
-    if (field_number(row, "queued") > 0 &&
-        (counter_is_of_sender(row_name) || facts->local_mail.held_by_senders > 0)) {
-        return true;
-    }
-
-    /* Otherwise ask the counter. Its full name ends in a suffix such as ",messages". */
+static bool counter_is_full(const json_t *row, const struct conf_limit *limit, slotshare *handle) {
     char counter[2 * SLOTSHARE_COUNTER_MAX];
     struct slotshare_explanation why;
-    (void)snprintf(counter, sizeof counter, "%s%s", row_name, name_option[limit->option].suffix);
+
+    /* Its full name ends in a suffix such as ",messages". */
+    (void)snprintf(counter, sizeof counter, "%s%s", field_text(row, "name"),
+                   name_option[limit->option].suffix);
     if (slotshare_explain_counter(handle, counter, &why) != SLOTSHARE_OK) {
         return false;
     }
@@ -60,6 +55,32 @@ static bool row_shows_full_limit(const struct findings *facts, const json_t *row
     const struct limit_evidence evidence = {.recipients = 1};
     const struct limit_verdict verdict = limit_judge(handle, &why, /* index = */ 0, &evidence);
     return verdict.state == LIMIT_FULL || verdict.refusal == SLOTSHARE_REFUSAL_CLOSED;
+}
+
+/* A sender's limit can be full on another host, and this host sees only the queued mail. But that
+ * is also queued while its host asks for a share. */
+static bool row_has_mail_of_sender(const struct findings *facts, const json_t *row) {
+    return field_number(row, "queued") > 0 &&
+           (counter_is_of_sender(field_text(row, "name")) || facts->local_mail.held_by_senders > 0);
+}
+
+static struct held_sender judge_row(const struct findings *facts, const json_t *row,
+                                    slotshare *handle) {
+    struct held_sender found = {0};
+
+    for (size_t i = 0; i < facts->conf->limits; i++) {
+        const struct conf_limit *limit = &facts->conf->limit[i];
+        if (!is_row_of_limit(facts, row, limit)) {
+            continue;
+        }
+        if (counter_is_full(row, limit, handle)) {
+            return (struct held_sender){.row = row, .is_full = true};
+        }
+        if (row_has_mail_of_sender(facts, row)) {
+            found.row = row;
+        }
+    }
+    return found;
 }
 
 struct mail_figures explain_mail_of_this_host(const struct findings *facts, const char *counter) {
@@ -87,12 +108,13 @@ static bool row_surely_lacks_mail_for_receiver(const struct findings *facts, con
            explain_mail_of_this_host(facts, field_text(row, "name")).queued > 0;
 }
 
-const json_t *explain_find_sender_at_limit(const struct findings *facts, slotshare *handle) {
+struct held_sender explain_find_sender_at_limit(const struct findings *facts, slotshare *handle) {
+    const struct held_sender none = {0};
     if (facts->conf == NULL || explain_asks_about_counter(facts)) {
-        return NULL;
+        return none;
     }
     if (identity_split(facts->connection.binding).sender[0] != '\0') {
-        return NULL; /* the connection's own limits include those of its sender */
+        return none; /* the connection's own limits include those of its sender */
     }
 
     size_t i;
@@ -106,24 +128,25 @@ const json_t *explain_find_sender_at_limit(const struct findings *facts, slotsha
             explain_mail_of_this_host(facts, field_text(row, "name")).queued == 0) {
             continue; /* the answer is about mail that waits on this host */
         }
-        for (size_t k = 0; k < facts->conf->limits; k++) {
-            if (row_shows_full_limit(facts, row, &facts->conf->limit[k], handle)) {
-                return row;
-            }
+
+        const struct held_sender found = judge_row(facts, row, handle);
+        if (found.row != NULL) {
+            return found;
         }
     }
-    return NULL;
+    return none;
 }
 
 void explain_write_sender_at_limit(FILE *line, const struct findings *facts) {
-    const json_t *row = facts->held_sender;
+    const json_t *row = facts->held_sender.row;
     if (row == NULL) {
         return;
     }
 
     /* Only this host's reports can confirm that senders' limits delay the receiver's mail. */
     const char *caveat = facts->local_mail.held_by_senders > 0 ? "" : "perhaps unrelated: ";
-    fprintf(line, "\n%s%s is full", caveat, limit_title(field_text(row, "name")).text);
+    fprintf(line, "\n%s%s %s", caveat, limit_title(field_text(row, "name")).text,
+            facts->held_sender.is_full ? "is full" : "may be full");
     if (field_number(row, "queued") > 0) {
         fprintf(line, ", with %" PRId64 " queued for all receivers", field_number(row, "queued"));
     }

@@ -331,7 +331,8 @@ static bool matches_recorded_counter(const struct question *question, const char
 }
 
 static bool is_limit_of_held_sender(const struct findings *facts, const char *about) {
-    return facts->local_mail.held_by_senders > 0 && field_equals(facts->held_sender, "name", about);
+    return facts->local_mail.held_by_senders > 0 &&
+           field_equals(facts->held_sender.row, "name", about);
 }
 
 bool question_is_under_limit(const struct question *question, const char *about) {
