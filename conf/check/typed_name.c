@@ -136,25 +136,47 @@ static bool is_list_of_addresses(const char *text) {
     return strpbrk(text, "," BLANKS) != NULL && strchr(text, '@') != strrchr(text, '@');
 }
 
-static void read_senders(struct typed_name *out, const char *text) {
-    char name[SLOTSHARE_SENDER_MAX + 1];
-    const bool is_only_login = has_prefix(text, TYPED_LOGIN);
+/* Set `text`, `bare` and `is_by_address`. @return `text` without TYPED_ADDRESS */
+static const char *read_prefixes(struct typed_name *out, const char *text) {
+    if (has_prefix(text, TYPED_LOGIN)) {
+        out->text = text;
+        out->bare = text + strlen(TYPED_LOGIN);
+        return text;
+    }
 
     out->is_by_address = has_prefix(text, TYPED_ADDRESS) && strchr(text, '@') != NULL;
     if (out->is_by_address) {
         text += strlen(TYPED_ADDRESS);
     }
-    out->text = is_only_login ? text : rewrite_usual_forms(text, out->rewritten);
-    out->bare = is_only_login ? text + strlen(TYPED_LOGIN) : out->text;
+    out->text = rewrite_usual_forms(text, out->rewritten);
+    out->bare = out->text;
+    return text;
+}
+
+/* A program can pass all of "Bob <bob@a.example>" as its sender. */
+static void add_login_with_display_name(struct typed_name *out, const char *text) {
+    char name[SLOTSHARE_SENDER_MAX + 1];
+    const bool has_display_name = out->text != text && *text != '<' && *text != '@';
+
+    if (has_display_name && *out->login != '\0' && name_normalize_listed_sender(text, name) > 0) {
+        memcpy(out->displayed, name, sizeof name);
+        add_sender(out, name, /* is_unlikely = */ true);
+    }
+}
+
+static void read_senders(struct typed_name *out, const char *typed) {
+    char name[SLOTSHARE_SENDER_MAX + 1];
+    const bool is_only_login = has_prefix(typed, TYPED_LOGIN);
+    const char *text = read_prefixes(out, typed);
+
     if (name_normalize_listed_sender(out->bare, name) <= 0) {
         return;
     }
-
-    const bool is_login = sender_kind_of(name) == SENDER_LOGIN;
-    if (is_only_login ? !is_login : is_list_of_addresses(out->text)) {
+    if (!is_only_login && is_list_of_addresses(out->text)) {
         return;
     }
-    if (is_login) {
+
+    if (sender_kind_of(name) == SENDER_LOGIN) {
         memcpy(out->login, name, sizeof name);
     }
     if (!is_only_login) {
@@ -167,13 +189,7 @@ static void read_senders(struct typed_name *out, const char *text) {
     if (!is_only_login && *out->other == '\0') {
         add_user_of_other_hosts(out);
     }
-
-    /* A program can pass "Bob <bob@a.example>" as its sender. */
-    const bool has_display_name = out->text != text && *text != '<' && *text != '@';
-    if (has_display_name && is_login && name_normalize_listed_sender(text, name) > 0) {
-        memcpy(out->displayed, name, sizeof name);
-        add_sender(out, name, /* is_unlikely = */ true);
-    }
+    add_login_with_display_name(out, text);
 }
 
 /* ---- sections and receivers ---- */
