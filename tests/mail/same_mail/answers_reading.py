@@ -43,9 +43,10 @@ def figures(text, limit):
 
 
 def commands(text):
-    """Return each command that an operator could paste, and whether its clause offers it only for a lower number."""
-    return [Command(shlex.split(found["command"].rstrip(". ")), "to lower" in clause[:found.start()].lower())
-            for clause in re.split("[;\n]", text) for found in COMMAND.finditer(clause)]
+    """Return each command that an operator could paste, and whether it is offered only for a lower number, such as its own 0."""
+    found = [(shlex.split(match["command"].rstrip(". ")), clause[:match.start()].lower())
+             for clause in re.split("[;\n]", text) for match in COMMAND.finditer(clause)]
+    return [Command(words, "to lower" in before or "0" in words) for words, before in found]
 
 
 def is_change(words):
