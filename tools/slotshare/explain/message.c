@@ -72,12 +72,16 @@ json_t *message_look_up(const struct bridge_client *client, const char *text) {
     const json_t *adapter;
 
     json_array_foreach(adapters_all(), i, adapter) {
-        if (read_id(adapter, text, id) && adapter_serves_directory(adapter, client->directory)) {
-            json_t *message = ask_adapter(adapter, id);
-            (void)json_object_set_new(message, "id", text_to_json_string(id));
-            (void)json_object_set(message, "server", json_object_get(adapter, "name"));
-            return message;
+        if (!read_id(adapter, text, id)) {
+            continue;
         }
+
+        /* Another host of the cluster can run a mail server that this one lacks. */
+        const bool is_here = adapter_serves_directory(adapter, client->directory);
+        json_t *message = is_here ? ask_adapter(adapter, id) : json_pack("{s:s}", "state", "gone");
+        (void)json_object_set_new(message, "id", text_to_json_string(id));
+        (void)json_object_set(message, "server", json_object_get(adapter, "name"));
+        return message;
     }
     return NULL;
 }
