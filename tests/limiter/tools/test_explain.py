@@ -475,6 +475,18 @@ class Named(Case):
         for name in ("gmail.com", "b"):
             self.assertIn('mail WAITS: [binding "b"] is full: 1 of 1 in use', self.ask(name))
 
+    def test_a_counter_that_is_not_on_this_host(self):
+        """The page advises that question for an override."""
+        self.call(SLOTSHARE, "override", "set", "--host", "idle.example", "0", "--for", "1h")
+        self.assertIn("its limit is 0", self.ask("host:idle.example"))
+
+    @route_programs.needs_adapters
+    def test_the_id_of_another_hosts_mail_server(self):
+        for queue_id in "1xmoMJ-0000iq-31", "3F2A1B04C7":
+            status, _, errors = self.call(SLOTSHARE, "explain", queue_id)
+            self.assertEqual(status, NO_HOST)
+            self.assertRegex(errors, f"{queue_id} is not in the queue.*another host has it")
+
     def test_nothing_counted_yet(self):
         self.assertEqual(self.ask("unused"), 'unused: its limits have room on this host: 0 of 7 in use of [limit "unused"]')
         self.call(SLOTSHARE, "override", "set", "--limit", "unused", "0", "--for", "1h")

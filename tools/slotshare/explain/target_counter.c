@@ -123,10 +123,9 @@ bool find_named_counter(const struct limits *limits, const struct snapshot *snap
         return true;
     }
 
-    /* The counter of a [limit] need not exist on this host, and a row lacks its suffix. */
+    /* A counter that has a limit need not exist on this host, and a row lacks its suffix. */
     char counter[SLOTSHARE_COUNTER_MAX + 1];
-    const bool is_of_limit = typed->is_counter && typed->counter.limit != NULL;
-    if (is_of_limit && name_join_counter(&typed->counter, counter) &&
+    if (typed->is_counter && name_join_counter(&typed->counter, counter) &&
         limits_explain(limits, NULL, counter, &why) == SLOTSHARE_OK) {
         memcpy(out->counter, why.counter[0].counter, sizeof out->counter);
         return true;
