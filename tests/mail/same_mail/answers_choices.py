@@ -41,8 +41,8 @@ class Setup(collections.namedtuple("Setup", CHOICES)):
     def is_possible(self):
         if self.route == "relay_transport" and (self.server != "postfix" or self.kind == "MX host"):
             return False  # the MX host of a domain in relay_domains is this host
-        if self.server == "haraka" and self.route == "relay":
-            return False  # its plugins for a relay have no queue
+        if self.server == "haraka" and (self.route == "relay" or (self.route != "direct" and self.kind == "MX host")):
+            return False  # its plugins for a relay have no queue, and no command can know which host a plugin's code chooses
         if "connections" not in self.measure:
             return self.state != "full"
         return self.kind != "sender" and (self.measure, self.state) != ("connections", "used up")
