@@ -100,7 +100,7 @@ class SingleHost(Raising):
         choices = [shlex.split(line, comments=True) for line in errors.splitlines() if line.startswith("    --")]
         self.assertEqual((status, [node.ask(*raising, *choice)[0] for choice in choices]), (REFUSED, [0, 0]))
         self.use(node, "bob", 100)
-        self.assertIn("is still set to 100", node.ask("override", "clear", "--sender", "bob")[1])
+        self.assertIn("is still set to 100", node.ask("override", "clear", "--sender", "bob", *choices[0])[1])
 
     def test_a_number_for_a_limit_with_only_a_rate_is_refused_with_its_command(self):
         node = self.single_host('[limit "acme"]\nsenders = bob\nrecipient_rate = 60/1d\n')

@@ -189,6 +189,36 @@ class Contradictions(Host):
         self.assertEqual(self.node.ask("override", "clear", "--sender", "eve")[0], 0)
         self.assertRegex(self.type("override list"), r"^(?!(?s:.*)eve)(?s:.*)sender ann")
 
+    def clear_names_what_is_left(self, count):
+        self.begin(count, LIMITS + '[limit "shops"]\ncount_per = sender_domain\nsenders = *@shop.example\nmessage_rate = 70/h\n'
+                   '[limit "own"]\nsenders = ann\nmessage_rate = 70/h\n')
+        for sender, options, other in (("ann", "--limit hourly", "500 --sender ann --limit daily"),
+                                       ("ann", "--limit hourly", "5 --sender ann --limit own"),
+                                       ("ann", "--limit hourly", "0 --limit own"),
+                                       ("ann", "", "5 --limit daily --rate recipients"),
+                                       ("ann", "", "0 --limit hourly"),
+                                       ("login:a@shop.example", "", "5 --sender *@shop.example")):
+            with self.subTest(other):
+                self.change(f"override set {other} --for 1h")
+                self.change(f"override set 7 --sender {sender} --limit hourly --for 1h")
+                answer = self.type(f"override clear --sender {sender} {options}")
+                self.assertNotIn("of the file again", answer)
+                [command] = re.findall(r"is still set to \d+; end that:\n +slotshare (.*) --name", answer)
+                self.change(command)
+                self.until("override list", "none")
+
+        self.change("override set 5 --limit daily --rate recipients --for 1h")
+        self.change("override set 7 --sender eve --for 1h")
+        self.assertIn("eve has the limit of the file again", self.type("override clear --sender eve"))
+        self.assertEqual([self.node.ask("override", "clear", "--sender", "ann", *more)[0] for more in ([], ["--all"])], [78, 64])
+        self.assertIn('[limit "daily"]', self.type("override list"))
+
+    def test_clear_names_what_is_left_on_one_host(self):
+        self.clear_names_what_is_left(1)
+
+    def test_clear_names_what_is_left_in_a_cluster(self):
+        self.clear_names_what_is_left(3)
+
     def test_a_long_pause_has_its_end(self):
         self.begin()
         self.assertRegex(self.type("pause --from eve --for 340d"), "^Paused until (?!you)")

@@ -25,6 +25,8 @@
 #include "tools/slotshare/host/bridge_change.h"
 #include "tools/slotshare/host/config_file.h"
 #include "tools/slotshare/limits/ineffective.h"
+#include "tools/slotshare/override/overridden_sender.h"
+#include "tools/slotshare/override/override_names.h"
 #include "tools/slotshare/override/override_target.h"
 #include "tools/slotshare/pause/relays.h"
 
@@ -214,31 +216,6 @@ static void print_clear_command(FILE *out, const struct settings *settings, cons
     fputc('\n', out);
 }
 
-/* Return the names by which 'clear' ends an override. They point into it, and into `parts`. */
-static struct slotshare_section names_of_override(const struct conf_override *override,
-                                                  struct name_parts *parts) {
-    struct slotshare_section names = {.limit = NULL};
-
-    if (name_split_counter(override->counter, parts)) {
-        names = (struct slotshare_section){.limit = parts->limit,
-                                           .binding = parts->connection.binding,
-                                           .domain = parts->connection.domain,
-                                           .host = parts->connection.host};
-    } else if (override->scope == SLOTSHARE_SCOPE_LIMIT) {
-        names.limit = override->binding;
-    } else {
-        const bool is_of_host = override->scope == SLOTSHARE_SCOPE_HOST ||
-                                override->scope == SLOTSHARE_SCOPE_BINDING_HOST;
-        names.binding = override->binding;
-        *(is_of_host ? &names.host : &names.domain) = override->name;
-    }
-
-    if (conf_is_rate_limit(override->option)) {
-        names.rate = name_option[override->option].unit;
-    }
-    return names;
-}
-
 /* Return the receiver that the operator has typed; NULL: none. */
 static const char *typed_receiver(const struct settings *settings) {
     if (settings->name != NULL) {
@@ -247,32 +224,34 @@ static const char *typed_receiver(const struct settings *settings) {
     return settings->section.domain != NULL ? settings->section.domain : settings->section.host;
 }
 
-/* NAME can stand for a whole [limit], and a reply lowers the counter of one source address. So
- * 'clear' can miss an override of the very receiver that was typed. A sender can have one under
- * each [limit]. */
-static void print_if_of_typed_name(FILE *out, const struct settings *settings,
-                                   const struct conf_override *other) {
+static void print_remaining_override(FILE *out, const struct bridge_client *client,
+                                     const struct conf_override *override) {
     char target[CONF_SECTION_TEXT];
     struct name_parts parts;
-    const struct slotshare_section names = names_of_override(other, &parts);
+    const struct override_command command = {.names = override_names_to_clear(override, &parts)};
+
+    print_line(out, "%s is still %s to %s; end that:",
+               limit_title(conf_override_format_target(override, target)).text,
+               conf_override_is_back_off(override) ? "lowered" : "set",
+               text_format_limit(override->limit).text);
+    stops_print_override_command(out, client, &command);
+}
+
+/* NAME can stand for a whole [limit], and a reply lowers the counter of one source address. So
+ * 'clear' can miss an override of the very receiver that was typed. */
+static void print_if_of_typed_name(FILE *out, const struct settings *settings,
+                                   const struct conf_override *other) {
+    struct name_parts parts;
+    const struct slotshare_section names = override_names_to_clear(other, &parts);
     const char *typed = typed_receiver(settings);
 
     const bool is_of_receiver =
         typed != NULL && (is_same_name(names.domain, typed) || is_same_name(names.host, typed));
-    const bool is_of_sender =
-        settings->sender != NULL && is_same_name(names.binding, settings->sender_names.identity);
     const bool is_cleared_next = settings->is_also_host && other->scope == SLOTSHARE_SCOPE_DOMAIN &&
                                  other->option == CONF_OPEN && other->counter[0] == '\0';
-    if (is_cleared_next || (!is_of_receiver && !is_of_sender)) {
-        return;
+    if (is_of_receiver && !is_cleared_next) {
+        print_remaining_override(out, &settings->client, other);
     }
-
-    print_line(out, "%s is still %s to %s; end that:",
-               limit_title(conf_override_format_target(other, target)).text,
-               conf_override_is_back_off(other) ? "lowered" : "set",
-               text_format_limit(other->limit).text);
-    stops_print_override_command(out, &settings->client,
-                                 &(struct override_command){.names = names});
 }
 
 /* A section has an override for each of its limits, and 'clear' ends one. So name the others. */
@@ -391,11 +370,6 @@ void override_print_effects_of_set(const struct settings *settings,
 
 void override_print_effects_of_clear(const struct settings *settings,
                                      const struct conf_override *override, int status) {
-    if (status == EX_OK && settings->sender != NULL &&
-        settings->sender_names.further_overrides == 0) {
-        print_line(stdout, "%s has the limit of the file again; what it has sent still counts",
-                   settings->sender);
-    }
     suggest_limits_if_refused(settings, status);
 
     if (is_accepted(status)) {
@@ -404,4 +378,25 @@ void override_print_effects_of_clear(const struct settings *settings,
         print_other_overrides(stderr, settings, override);
     }
     relays_print_pauses(&settings->client, status == EX_CONFIG ? stderr : stdout);
+}
+
+void override_print_rest_of_sender(const struct settings *settings, const struct typed_name *typed,
+                                   int status) {
+    const struct bridge_client *client = &settings->client;
+    FILE *out = is_accepted(status) ? stdout : stderr;
+    struct sender_overrides left;
+
+    /* Read them anew: a member whose bridge is down can end only what it has set itself. */
+    const bool is_read = sender_overrides_read(client, typed, &settings->section, &left) == EX_OK;
+    if (status == EX_OK && is_read && left.selected.overrides + left.others.overrides == 0) {
+        print_line(out, "%s has the limit of the file again; what it has sent still counts",
+                   settings->sender);
+    }
+
+    suggest_limits_if_refused(settings, status);
+    for (uint32_t i = 0; i < left.others.overrides; i++) {
+        print_remaining_override(out, client, &left.others.override[i]);
+    }
+    relays_print_pauses(client, out);
+    sender_overrides_free(&left);
 }

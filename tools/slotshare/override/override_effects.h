@@ -13,6 +13,10 @@ void override_print_effects_of_set(const struct settings *settings,
 void override_print_effects_of_clear(const struct settings *settings,
                                      const struct conf_override *override, int status);
 
+/** The same after 'clear --sender': what still sets the limits of that sender. */
+void override_print_rest_of_sender(const struct settings *settings, const struct typed_name *typed,
+                                   int status);
+
 /** Refuse an override of open connections, with a message, if its section has only rates, and the
  * operator may mean one of those. @return true: it is refused */
 bool override_refuse_if_only_rate(const struct settings *settings,

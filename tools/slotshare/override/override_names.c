@@ -188,14 +188,10 @@ static int resolve_address_to_counter(const struct command *self, struct setting
     return address_join_options(self, NULL, address, settings->address_identity);
 }
 
-/* Complete settings->section with the counter or section that --sender stands for. For 'set',
- * `last_operand` is the limit. */
+/* Complete settings->section with the counter or section that 'set --sender' stands for. */
 static int resolve_sender_to_counter(const struct command *self, struct settings *settings,
-                                     bool clear, const char *last_operand) {
-    enum sender_action action = strcmp(last_operand, "0") == 0 ? SENDER_STOP : SENDER_SLOW;
-    if (clear) {
-        action = SENDER_CLEAR;
-    }
+                                     const char *limit_text) {
+    const enum sender_action action = strcmp(limit_text, "0") == 0 ? SENDER_STOP : SENDER_SLOW;
     return sender_find_counter(self, &settings->client, settings->sender, action,
                                settings->senders.is_unseen, &settings->section,
                                &settings->sender_names);
@@ -215,8 +211,32 @@ int override_resolve_names(const struct command *self, struct settings *settings
             return status;
         }
     }
-    if (settings->sender != NULL && (set || clear)) {
-        return resolve_sender_to_counter(self, settings, clear, operands[operand_count - 1]);
+    if (settings->sender != NULL && set) {
+        return resolve_sender_to_counter(self, settings, operands[operand_count - 1]);
     }
     return EX_OK;
+}
+
+struct slotshare_section override_names_to_clear(const struct conf_override *override,
+                                                  struct name_parts *parts) {
+    struct slotshare_section names = {.limit = NULL};
+
+    if (name_split_counter(override->counter, parts)) {
+        names = (struct slotshare_section){.limit = parts->limit,
+                                           .binding = parts->connection.binding,
+                                           .domain = parts->connection.domain,
+                                           .host = parts->connection.host};
+    } else if (override->scope == SLOTSHARE_SCOPE_LIMIT) {
+        names.limit = override->binding;
+    } else {
+        const bool is_of_host = override->scope == SLOTSHARE_SCOPE_HOST ||
+                                override->scope == SLOTSHARE_SCOPE_BINDING_HOST;
+        names.binding = override->binding;
+        *(is_of_host ? &names.host : &names.domain) = override->name;
+    }
+
+    if (conf_is_rate_limit(override->option)) {
+        names.rate = name_option[override->option].unit;
+    }
+    return names;
 }

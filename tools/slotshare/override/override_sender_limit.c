@@ -22,7 +22,6 @@
 #include "shm/monitor/health/list.h"
 #include "shm/monitor/suggested_command.h"
 #include "tools/slotshare/adapters/adapters.h"
-#include "tools/slotshare/changes/override_list.h"
 #include "tools/slotshare/changes/stops.h"
 #include "tools/slotshare/host/config_file.h"
 #include "tools/slotshare/names/sender_option.h"
@@ -73,15 +72,22 @@ static bool has_single_count_of(const struct conf *conf, const struct conf_limit
            !conf_is_per_node(limit->option) && limit_counts_all_mail_of(conf, limit, sender);
 }
 
-static bool is_dedicated(const struct search *search, const struct conf_limit *limit,
+bool sender_limit_counts(const struct conf *conf, const struct conf_limit *limit,
                          const char *sender) {
-    const char *sole = sender_sole_of_limit(search->conf, limit);
+    return conf_is_by_sender(limit) &&
+           (section_matches_name(conf, limit, PART_SENDER, sender) ||
+            limit_names_sender_within(conf, limit, CONF_PART_SENDER, sender));
+}
 
-    if (sole == NULL || search->names->domain != NULL || search->names->host != NULL) {
+bool sender_limit_is_dedicated(const struct conf *conf, const struct conf_limit *limit,
+                               const char *sender) {
+    const char *sole = sender_sole_of_limit(conf, limit);
+    if (sole == NULL) {
         return false;
     }
+
     const bool is_wider = sender_kind_of(sole) == SENDER_DOMAIN && strcmp(sole, sender) != 0;
-    return !is_wider && has_single_count_of(search->conf, limit, sender);
+    return !is_wider && has_single_count_of(conf, limit, sender);
 }
 
 /* A raise names its counter, which has a user's name. */
@@ -117,22 +123,9 @@ static bool find_counter(const struct search *search, const struct conf_limit *l
                SLOTSHARE_OK;
 }
 
-static bool has_override(slotshare *handle, const struct conf_limit *limit) {
-    struct conf_changes changes = {0};
-    bool is_found = false;
-
-    (void)changes_read(handle, &changes);
-    for (uint32_t i = 0; i < changes.overrides && !is_found; i++) {
-        const struct conf_limit overridden = conf_override_to_limit(&changes.override[i]);
-        is_found = !changes.override[i].over && section_compare(&overridden, limit) == 0;
-    }
-    conf_changes_free(&changes);
-    return is_found;
-}
-
-/* The bits of a rank. `clear` means an override that exists. Otherwise, a limit of all the sender's
- * mail is best, then one that was written for this sender, then one that was chosen before. */
-enum { OWN = 1, OF_CLUSTER = 2, OVERRIDDEN = 4, DEDICATED = 8, COVERS_ALL = 16, TO_CLEAR = 32 };
+/* The bits of a rank. A per-sender limit of all the sender's mail is best, then a dedicated one,
+ * then one that was chosen before. */
+enum { OF_NODE = 1, OF_CLUSTER = 2, OVERRIDDEN = 4, DEDICATED = 8, COVERS_ALL = 16 };
 
 /* Rank a limit as the place for an override of one sender.
  * @param out  has the identity, and gets the counter
@@ -145,31 +138,24 @@ static int rank_limit(const struct search *search, const struct conf_limit *limi
         !is_unset_or_equal(search->names->rate, name_option[limit->option].unit)) {
         return 0;
     }
-    if (is_dedicated(search, limit, sender->here)) {
-        const bool is_to_clear =
-            search->action == SENDER_CLEAR && has_override(search->handle, limit);
-        return is_to_clear ? DEDICATED + TO_CLEAR : DEDICATED;
+
+    const bool names_receiver = search->names->domain != NULL || search->names->host != NULL;
+    if (!names_receiver && sender_limit_is_dedicated(search->conf, limit, sender->here)) {
+        return DEDICATED;
     }
+
     if (!conf_counts_per_sender(limit) || limit->limit < 0 ||
         (sender->kind == SENDER_DOMAIN && (limit->parts & CONF_PART_SENDER_DOMAIN) == 0)) {
         return 0;
     }
-
-    const bool counts_some =
-        !name_is_pattern(sender->here) &&
-        (section_matches_name(search->conf, limit, PART_SENDER, sender->here) ||
-         limit_names_sender_within(search->conf, limit, CONF_PART_SENDER, sender->here));
-    if (!counts_some && search->action != SENDER_CLEAR) {
+    if (name_is_pattern(sender->here) || !sender_limit_counts(search->conf, limit, sender->here) ||
+        !find_counter(search, limit, out, &detail)) {
         return 0;
     }
 
-    if (!find_counter(search, limit, out, &detail)) {
-        return 0;
-    }
-
-    int rank = conf_is_per_node(limit->option) ? OWN : OF_CLUSTER;
+    int rank = conf_is_per_node(limit->option) ? OF_NODE : OF_CLUSTER;
     if ((detail.flags & SLOTSHARE_DETAIL_OF_COUNTER) != 0) {
-        rank += search->action == SENDER_CLEAR ? TO_CLEAR : OVERRIDDEN;
+        rank += OVERRIDDEN;
     }
     return limit_counts_all_mail_of(search->conf, limit, sender->here) ? rank + COVERS_ALL : rank;
 }
@@ -177,7 +163,6 @@ static int rank_limit(const struct search *search, const struct conf_limit *limi
 struct own_limits {
     unsigned count;
     bool has_counter;              /* one of them is a per-sender limit */
-    unsigned to_clear;             /* of them have an override, if the action is SENDER_CLEAR */
     const struct conf_limit *best; /* NULL: there is none */
     struct sender_counter names;   /* of that one */
 };
@@ -191,7 +176,6 @@ static struct own_limits rank_limits(const struct search *search, const struct t
         struct sender_counter names = *identity;
         const int rank = rank_limit(search, &search->conf->limit[i], sender, &names);
         own.count += rank > 0;
-        own.to_clear += (rank & TO_CLEAR) != 0;
         own.has_counter |= rank > 0 && (rank & DEDICATED) == 0;
         if (rank > best_rank) {
             best_rank = rank;
@@ -297,7 +281,7 @@ static const struct conf_limit *choose_limit(const struct search *search,
     if (own.count == 0) {
         print_line(stderr, "%s: %s: no limit counts this sender by itself, so nothing has changed",
                    client->program, sender->name);
-        if (search->action != SENDER_CLEAR && means_all_mail) {
+        if (means_all_mail) {
             print_limit_to_add(client, sender->name);
             print_shared_limit(search, sender->here);
         }
@@ -321,7 +305,6 @@ static const struct conf_limit *choose_limit(const struct search *search,
         adapters_warn_of_lost_logins(client);
     }
     *found = own.names;
-    found->further_overrides = own.to_clear > 0 ? own.to_clear - 1 : 0;
     return own.best;
 }
 

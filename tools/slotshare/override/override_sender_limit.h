@@ -9,11 +9,10 @@
 struct sender_counter {
     char identity[SLOTSHARE_BINDING_MAX + 1], limit[SLOTSHARE_BINDING_MAX + 1];
     char counter[SLOTSHARE_COUNTER_MAX + 1]; /**< "": not known, or a whole section is meant */
-    unsigned further_overrides; /**< for SENDER_CLEAR: those in other limits of the sender */
 };
 
 /** What an override does. To stop mail, any one of several limits serves. */
-enum sender_action { SENDER_STOP, SENDER_SLOW, SENDER_CLEAR };
+enum sender_action { SENDER_STOP, SENDER_SLOW };
 
 /**
  * Complete the names of an override with the [limit] and the rate that count this sender by itself:
@@ -32,3 +31,12 @@ int sender_find_counter(const struct command *self, const struct bridge_client *
 const struct conf_limit *sender_find_own_limit(slotshare *handle, struct conf *conf,
                                                const struct slotshare_section *names,
                                                const struct typed_sender *sender);
+
+/** Return whether a limit for senders counts any mail of this one.
+ * @param sender  as typed_sender.here */
+bool sender_limit_counts(const struct conf *conf, const struct conf_limit *limit,
+                         const char *sender);
+
+/** Return whether a limit has all mail of this sender in one count, and no other mail. */
+bool sender_limit_is_dedicated(const struct conf *conf, const struct conf_limit *limit,
+                               const char *sender);

@@ -10,13 +10,9 @@
 
 #include "base/macros.h"
 #include "conf/base/sender.h"
-#include "conf/check/name_fit.h"
-#include "conf/overrides/pause.h"
 #include "include/private/pauses.h"
 #include "shm/monitor/sender_view.h"
-#include "shm/monitor/senders/title.h"
 #include "tools/lib/safe_call.h"
-#include "tools/slotshare/changes/override_list.h"
 #include "tools/slotshare/override/override_sender_limit.h"
 
 /* What sender_list_meant() chooses by. */
@@ -38,21 +34,6 @@ static void append_sender(struct sender_list *list, const char *sender) {
     if (list->count < ARRAY_SIZE(list->sender)) {
         (void)stpcpy(list->sender[list->count++], sender);
     }
-}
-
-static void list_overridden_senders(const struct choice *choice, struct sender_list *out) {
-    struct conf_changes changes = {0};
-
-    (void)changes_read(choice->handle, &changes);
-    for (uint32_t i = 0; i < changes.overrides; i++) {
-        const struct conf_override *override = &changes.override[i];
-        const struct sender_name sender = sender_of_counter(override->counter);
-        if (!override->over && !conf_override_is_pause(override) &&
-            typed_name_means_sender(&choice->typed, sender.text)) {
-            append_sender(out, sender.text);
-        }
-    }
-    conf_changes_free(&changes);
 }
 
 static bool is_listed(const struct conf *conf, const char *sender) {
@@ -138,7 +119,7 @@ static bool list_limited_senders(const struct choice *choice, int64_t new_limit,
     return true;
 }
 
-int sender_list_meant(const struct bridge_client *client, const char *text, bool clears,
+int sender_list_meant(const struct bridge_client *client, const char *text,
                       int64_t new_limit, const struct slotshare_section *names,
                       struct sender_list *out) {
     const struct segment_location place = {client->name, client->directory, .read_only = true};
@@ -151,18 +132,13 @@ int sender_list_meant(const struct bridge_client *client, const char *text, bool
             SLOTSHARE_OK) {
         return EX_OK;
     }
-    if (clears) {
-        list_overridden_senders(&choice, out);
-    }
 
-    bool is_chosen = true;
-    if (out->count == 0) {
-        sender_view_rank(&source, &choice.typed, choice.ranked);
-        choice.conf = slotshare_private_read_config(choice.handle);
-        out->is_unseen = !clears && choice.ranked[0].likelihood < SENDER_SEEN;
-        is_chosen = choice.conf == NULL || list_limited_senders(&choice, new_limit, out);
-        conf_free(choice.conf);
-    }
+    sender_view_rank(&source, &choice.typed, choice.ranked);
+    choice.conf = slotshare_private_read_config(choice.handle);
+    out->is_unseen = choice.ranked[0].likelihood < SENDER_SEEN;
+    const bool is_chosen = choice.conf == NULL || list_limited_senders(&choice, new_limit, out);
+
+    conf_free(choice.conf);
     slotshare_close(choice.handle);
     return is_chosen ? EX_OK : EX_CONFIG;
 }

@@ -5,17 +5,17 @@
 #include "tools/slotshare/base/commands.h"
 #include "tools/slotshare/host/bridge_client.h"
 
-/** The senders of one command `override`. */
+/** The senders of one command `override set`. */
 struct sender_list {
     char sender[TYPED_SENDERS_MAX][SLOTSHARE_SENDER_MAX + 1];
     size_t count;         /**< 0: take the name as it was typed */
-    bool is_unseen;       /**< for 'set': no host has mail of this name */
+    bool is_unseen;       /**< no host has mail of this name */
     bool other_has_limit; /**< a limit counts typed_name.other by itself */
 };
 
-/** List the senders that a typed name fits, and that have an override to clear, or else a limit.
+/** List the senders that a typed name fits, and that have a limit.
  * A lower limit is for all of them, and a higher one for a single sender in its spellings.
  * @return the exit status; other than EX_OK: after a message */
-int sender_list_meant(const struct bridge_client *client, const char *text, bool clears,
+int sender_list_meant(const struct bridge_client *client, const char *text,
                       int64_t new_limit, const struct slotshare_section *names,
                       struct sender_list *out);
