@@ -23,14 +23,13 @@
 #include "conf/ruleset/ruleset.h"
 #include "tools/slotshare/changes/override_list.h"
 
-/* Fill in the section that an override with the names of this counter would create.
- * @return false: there is none, or the limit's own section takes precedence over it */
+/* Fill in the section that an override with the names of this counter would create. A counter has
+ * at least the names of its section, so that is the limit's own section or a narrower one.
+ * @return false: no section can have these names */
 static bool find_section_of_counter(const struct slotshare_limit *limit,
                                     struct conf_override *out) {
-    if (limit->scope == SLOTSHARE_SCOPE_LIMIT || !conf_override_set_counter(out, limit->counter)) {
-        return false;
-    }
-    return out->scope != SLOTSHARE_SCOPE_NONE && out->scope <= limit->scope;
+    return limit->scope != SLOTSHARE_SCOPE_LIMIT &&
+           conf_override_set_counter(out, limit->counter) && out->scope != SLOTSHARE_SCOPE_NONE;
 }
 
 const json_t *explain_next_override_of_limit(const struct findings *facts,
