@@ -36,15 +36,6 @@ static void append_sender(struct sender_list *list, const char *sender) {
     }
 }
 
-static bool is_listed(const struct conf *conf, const char *sender) {
-    for (size_t i = 0; i < conf->selectors; i++) {
-        if (strcmp(conf->selector[i].name, sender) == 0) {
-            return true;
-        }
-    }
-    return false;
-}
-
 /* A raise is for one kind of sender: the likeliest, and a login before its address. Remove the
  * others from `meant`. @return false, after a message: a login and a local user are as likely */
 static bool choose_for_raise(const struct choice *choice, struct ranked_sender meant[],
@@ -103,7 +94,8 @@ static bool list_limited_senders(const struct choice *choice, int64_t new_limit,
         }
 
         out->other_has_limit |= strcmp(each->sender->name, typed->other) == 0;
-        if (each->likelihood >= needed || is_listed(choice->conf, each->sender->name)) {
+        const bool is_listed = each->exists && (limit->listed & CONF_PART_SENDER) != 0;
+        if (each->likelihood >= needed || is_listed) {
             meant[count++] = *each;
             raises |= limit_is_lower(conf_limit_during_open_hours(choice->conf, limit),
                                      (int32_t)new_limit);
