@@ -93,6 +93,20 @@ class Words(Host):
         self.assertIn('[limit "daily"] for recipients of sender bob until', self.type("override list"))
         self.assertIn("\nshare ", self.type("explain --verbose big"))
 
+    def test_overrides_name_a_sender_as_it_is_written(self):
+        self.begin()
+        self.send("--sender a@münchen.example --domain a.example")
+        for sender in "eve", "uid:root", "a@münchen.example", "from:b@münchen.example", "c@münchen.example":
+            self.change(f"pause --from {sender}")
+            for line in ("override set 0 --for 1h --sender {}", "override set 5 --for 1h --limit daily --sender {}", "override list",
+                         "override clear --limit daily --sender {}", "override clear --sender {}", "override clear --sender {}",
+                         "override set 0 --for 1h --sender {}", "override clear --all", "changes"):
+                with self.subTest(line.format(sender)):
+                    answer = self.type(line.format(sender))
+                    self.assertIn(sender, answer)
+                    self.assertNotRegex(answer, r"~[0-9a-f]{8}|m_|uid:0/|pause:")
+        self.assertEqual(self.type("override set 500 --for 1h --sender d@münchen.example").count("in force"), 1)
+
     def test_on_one_host(self):
         self.begin()
         self.play_an_ordinary_day()

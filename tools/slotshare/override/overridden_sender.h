@@ -7,7 +7,7 @@
 /** Of each override, only the target and the number are set. */
 struct sender_overrides {
     struct conf_changes selected; /**< the sender's own ones that the options name */
-    struct conf_changes others;   /**< its other ones, and those that it shares with other senders */
+    struct conf_changes others; /**< its other ones, and those that it shares with other senders */
 };
 
 /** List the overrides of all senders that a name fits, committed or not.

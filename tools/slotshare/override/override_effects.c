@@ -20,8 +20,10 @@
 #include "conf/base/sender.h"
 #include "conf/base/value.h"
 #include "conf/check/typed_name.h"
+#include "shm/monitor/senders/title.h"
 #include "tools/slotshare/changes/override_list.h"
 #include "tools/slotshare/changes/stops.h"
+#include "tools/slotshare/changes/written_senders.h"
 #include "tools/slotshare/host/bridge_change.h"
 #include "tools/slotshare/host/config_file.h"
 #include "tools/slotshare/limits/ineffective.h"
@@ -224,16 +226,37 @@ static const char *typed_receiver(const struct settings *settings) {
     return settings->section.domain != NULL ? settings->section.domain : settings->section.host;
 }
 
-static void print_remaining_override(FILE *out, const struct bridge_client *client,
-                                     const struct conf_override *override) {
-    char target[CONF_SECTION_TEXT];
-    struct name_parts parts;
-    const struct override_command command = {.names = override_names_to_clear(override, &parts)};
+struct identity_text {
+    char text[sizeof "," + SLOTSHARE_SENDER_MAX];
+};
 
+/* Return the identity by which a command names a stored sender. */
+static struct identity_text written_identity(const json_t *senders, const char *stored) {
+    const char *written = field_text(senders, stored);
+    const bool fits = *written != '\0' && strlen(written) <= SLOTSHARE_SENDER_MAX;
+    struct identity_text identity;
+
+    (void)stpcpy(stpcpy(identity.text, ","), fits ? written : stored);
+    return identity;
+}
+
+/* @param senders  a dictionary of written_senders.h */
+static void print_remaining_override(FILE *out, const struct bridge_client *client,
+                                     const struct conf_override *override, const json_t *senders) {
+    char target[CONF_SECTION_TEXT];
+    const struct limit_title title = limit_title(conf_override_format_target(override, target));
     print_line(out, "%s is still %s to %s; end that:",
-               limit_title(conf_override_format_target(override, target)).text,
+               written_senders_apply(senders, override->counter, title.text).text,
                conf_override_is_back_off(override) ? "lowered" : "set",
                text_format_limit(override->limit).text);
+
+    struct name_parts parts;
+    struct override_command command = {.names = override_names_to_clear(override, &parts)};
+    const struct identity_text identity =
+        written_identity(senders, sender_of_counter(override->counter).text);
+    if (counter_is_of_sender(override->counter)) {
+        command.names.binding = identity.text;
+    }
     stops_print_override_command(out, client, &command);
 }
 
@@ -250,7 +273,7 @@ static void print_if_of_typed_name(FILE *out, const struct settings *settings,
     const bool is_cleared_next = settings->is_also_host && other->scope == SLOTSHARE_SCOPE_DOMAIN &&
                                  other->option == CONF_OPEN && other->counter[0] == '\0';
     if (is_of_receiver && !is_cleared_next) {
-        print_remaining_override(out, &settings->client, other);
+        print_remaining_override(out, &settings->client, other, /* senders = */ NULL);
     }
 }
 
@@ -288,7 +311,7 @@ static void print_replaced_limit(const struct settings *settings,
         override_print_change(&settings->client, override);
     }
     if (settings->sender != NULL) {
-        const bool is_one_of_two = settings->senders.count > 1;
+        const bool is_one_of_two = settings->senders.kinds > 1;
         print_line(stdout, "this applies to the %s that [limit \"%s\"] counts%s%s",
                    settings->section.rate, settings->section.limit, is_one_of_two ? " for " : "",
                    is_one_of_two ? settings->sender : "");
@@ -303,13 +326,16 @@ static void print_reach_of_stop(const struct settings *settings,
     const bool is_login = *typed.login != '\0' && *typed.other != '\0';
 
     print_line(stdout, "%s%s has the limit 0 until %s, unless a reload changes that [limit]",
-               is_login ? "the login " : "", is_login ? typed.login : settings->sender,
+               is_login ? "the login " : "", is_login ? typed.bare : settings->sender,
                text_day_and_time((int64_t) override->until).text);
-    if (is_login && settings->senders.count < 2 && settings->senders.other_has_limit) {
-        char identity[sizeof "," + SLOTSHARE_SENDER_MAX];
+    if (is_login && settings->senders.kinds < 2 && settings->senders.other_has_limit) {
+        json_t *senders = json_object();
+        written_senders_add(senders, settings->sender);
+        const struct identity_text other = written_identity(senders, typed.other);
         const struct override_command command = {
-            .names.binding = identity, .number = "0", .duration = settings->duration};
-        (void)stpcpy(stpcpy(identity, ","), typed.other);
+            .names.binding = other.text, .number = "0", .duration = settings->duration};
+        json_decref(senders);
+
         puts("mail of that name without a login goes on. To stop that, too:");
         stops_print_override_command(stdout, &settings->client, &command);
     }
@@ -361,7 +387,7 @@ static void suggest_limits_if_refused(const struct settings *settings, int statu
 void override_print_effects_of_set(const struct settings *settings,
                                    const struct conf_override *override, enum target_kind target,
                                    const int64_t *limit, int status) {
-    if (is_accepted(status)) {
+    if (is_accepted(status) && !settings->is_answered) {
         print_replaced_limit(settings, override, target);
         print_affected_mail(settings, override, /* is_closed = */ *limit == 0);
     }
@@ -394,9 +420,13 @@ void override_print_rest_of_sender(const struct settings *settings, const struct
     }
 
     suggest_limits_if_refused(settings, status);
+    json_t *senders = json_object();
+    written_senders_add(senders, settings->sender);
     for (uint32_t i = 0; i < left.others.overrides; i++) {
-        print_remaining_override(out, client, &left.others.override[i]);
+        print_remaining_override(out, client, &left.others.override[i], senders);
     }
+    json_decref(senders);
+
     relays_print_pauses(client, out);
     sender_overrides_free(&left);
 }

@@ -192,8 +192,8 @@ static int resolve_address_to_counter(const struct command *self, struct setting
 static int resolve_sender_to_counter(const struct command *self, struct settings *settings,
                                      const char *limit_text) {
     const enum sender_action action = strcmp(limit_text, "0") == 0 ? SENDER_STOP : SENDER_SLOW;
-    return sender_find_counter(self, &settings->client, settings->sender, action,
-                               settings->senders.is_unseen, &settings->section,
+    return sender_find_counter(self, &settings->client, settings->sender, settings->spelling,
+                               action, settings->senders.is_unseen, &settings->section,
                                &settings->sender_names);
 }
 
@@ -218,7 +218,7 @@ int override_resolve_names(const struct command *self, struct settings *settings
 }
 
 struct slotshare_section override_names_to_clear(const struct conf_override *override,
-                                                  struct name_parts *parts) {
+                                                 struct name_parts *parts) {
     struct slotshare_section names = {.limit = NULL};
 
     if (name_split_counter(override->counter, parts)) {

@@ -94,7 +94,9 @@ int raise_change(const struct settings *settings, const struct conf_override *ov
     }
 
     report_change_author_to_bridge(client, raise.over ? "clear" : "override", &raise);
-    puts(raise.over ? "cleared" : "in force");
+    if (!settings->is_answered) {
+        puts(raise.over ? "cleared" : "in force");
+    }
     return EX_OK;
 }
 

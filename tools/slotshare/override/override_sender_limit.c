@@ -34,6 +34,7 @@ struct search {
     struct conf *conf;
     const struct slotshare_section *names; /* those that are set narrow the search */
     enum sender_action action;
+    const char *written; /* the sender, for messages */
 };
 
 static bool is_unset_or_equal(const char *wanted, const char *name) {
@@ -211,8 +212,9 @@ const struct conf_limit *sender_find_own_limit(slotshare *handle, struct conf *c
 
 /* Suggest a pause, and a [limit] that counts each sender. Its rate delays nobody, and its window is
  * too short for a quota that must be stored. */
-static void print_limit_to_add(const struct bridge_client *client, const char *sender) {
-    const char *count_per = *sender == '*' ? "sender_domain" : "sender";
+static void print_limit_to_add(const struct bridge_client *client,
+                               const struct typed_sender *sender, const char *written) {
+    const char *count_per = sender->kind == SENDER_DOMAIN ? "sender_domain" : "sender";
     char path[PATH_MAX];
     char reload[PROBLEM_PART_MAX];
 
@@ -220,7 +222,7 @@ static void print_limit_to_add(const struct bridge_client *client, const char *s
     problem_write_reload_command(path, reload);
 
     fputs("To stop all its mail now: ", stderr);
-    limit_command_write_pause(stderr, PAUSE_FROM, sender, client->name, client->directory);
+    limit_command_write_pause(stderr, PAUSE_FROM, written, client->name, client->directory);
     fputc('\n', stderr);
 
     fprintf(stderr,
@@ -280,16 +282,16 @@ static const struct conf_limit *choose_limit(const struct search *search,
 
     if (own.count == 0) {
         print_line(stderr, "%s: %s: no limit counts this sender by itself, so nothing has changed",
-                   client->program, sender->name);
+                   client->program, search->written);
         if (means_all_mail) {
-            print_limit_to_add(client, sender->name);
+            print_limit_to_add(client, sender, search->written);
             print_shared_limit(search, sender->here);
         }
         return NULL;
     }
     if (own.count > 1 && search->action == SENDER_SLOW) {
         print_line(stderr, "%s: %s: several limits count this sender: choose by --limit and --rate",
-                   client->program, sender->name);
+                   client->program, search->written);
         print_limits_to_choose(search, sender, own.names);
         return NULL;
     }
@@ -298,8 +300,8 @@ static const struct conf_limit *choose_limit(const struct search *search,
         !limit_counts_all_mail_of(search->conf, own.best, sender->here)) {
         print_line(stderr,
                    "warning: [limit \"%s\"] counts only some mail of %s, and the rest goes on",
-                   own.best->binding, sender->name);
-        print_limit_to_add(client, sender->name);
+                   own.best->binding, search->written);
+        print_limit_to_add(client, sender, search->written);
     }
     if (search->action == SENDER_STOP && sender->kind != SENDER_ADDRESS) {
         adapters_warn_of_lost_logins(client);
@@ -309,12 +311,14 @@ static const struct conf_limit *choose_limit(const struct search *search,
 }
 
 int sender_find_counter(const struct command *self, const struct bridge_client *client,
-                        const char *sender, enum sender_action action, bool is_unseen,
-                        struct slotshare_section *names, struct sender_counter *found) {
-    struct search search = {.client = client, .names = names, .action = action};
+                        const char *sender, const char *spelling, enum sender_action action,
+                        bool is_unseen, struct slotshare_section *names,
+                        struct sender_counter *found) {
+    struct search search = {.client = client, .names = names, .action = action, .written = sender};
     struct typed_name typed;
 
-    if (names->binding != NULL || !typed_name_read_sender(sender, &typed)) {
+    if (names->binding != NULL ||
+        !typed_name_read_sender(spelling != NULL ? spelling : sender, &typed)) {
         return command_print_usage_error(self,
                                          "--sender takes a name or *@DOMAIN, and no --binding");
     }
@@ -341,7 +345,7 @@ int sender_find_counter(const struct command *self, const struct bridge_client *
         status = EX_CONFIG;
     } else if (names->limit == NULL || names->rate == NULL) {
         print_line(stderr, "%s: %s: no valid file is in force: add --limit and --rate",
-                   self->program, typed.sender[0].name);
+                   self->program, sender);
         status = EX_CONFIG;
     }
 

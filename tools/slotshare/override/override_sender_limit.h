@@ -20,12 +20,14 @@ enum sender_action { SENDER_STOP, SENDER_SLOW };
  * the names must have the limit and the rate already, and those stay as they were typed.
  *
  * @param sender  as typed; *@DOMAIN for count_per = sender_domain
+ * @param spelling  the one to take, of the senders that it fits; NULL: the first
  * @param is_unseen  as in struct sender_list: warn if the name cannot be right
  * @param names   those that are set narrow the search; afterwards, they point into `found`
  */
 int sender_find_counter(const struct command *self, const struct bridge_client *client,
-                        const char *sender, enum sender_action action, bool is_unseen,
-                        struct slotshare_section *names, struct sender_counter *found);
+                        const char *sender, const char *spelling, enum sender_action action,
+                        bool is_unseen, struct slotshare_section *names,
+                        struct sender_counter *found);
 
 /** Return the limit in which sender_find_counter() would stop a sender; NULL: there is none. */
 const struct conf_limit *sender_find_own_limit(slotshare *handle, struct conf *conf,

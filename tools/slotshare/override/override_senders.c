@@ -8,7 +8,6 @@
 
 #include <sysexits.h>
 
-#include "base/macros.h"
 #include "conf/base/sender.h"
 #include "include/private/pauses.h"
 #include "shm/monitor/sender_view.h"
@@ -25,15 +24,20 @@ struct choice {
     struct ranked_sender ranked[TYPED_SENDERS_MAX];
 };
 
-static void append_sender(struct sender_list *list, const char *sender) {
+static void append_sender(struct sender_list *list, const struct typed_name *typed,
+                          const struct typed_sender *sender) {
+    struct meant_sender *added = &list->sender[list->count];
+
+    (void)stpcpy(added->name, sender->name);
+    (void)snprintf(added->written, sizeof added->written, "%s%s",
+                   sender->kind == SENDER_ADDRESS ? ENVELOPE_PREFIX : "",
+                   sender->kind == SENDER_USER ? sender->name : typed->bare);
     for (size_t i = 0; i < list->count; i++) {
-        if (strcmp(list->sender[i], sender) == 0) {
-            return;
-        }
+        added->is_respelling |= strcmp(list->sender[i].written, added->written) == 0;
     }
-    if (list->count < ARRAY_SIZE(list->sender)) {
-        (void)stpcpy(list->sender[list->count++], sender);
-    }
+
+    list->count++;
+    list->kinds += !added->is_respelling;
 }
 
 /* A raise is for one kind of sender: the likeliest, and a login before its address. Remove the
@@ -63,8 +67,10 @@ static bool choose_for_raise(const struct choice *choice, struct ranked_sender m
             return false;
         } else if (highest < SENDER_SEEN && strcmp(sender->name, choice->typed.other) == 0 &&
                    sender->kind == SENDER_ADDRESS) {
-            print_line(stderr, "note: this raises only the login. Its address counts as %s",
-                       sender->name);
+            print_line(stderr,
+                       "note: this raises only the login. Its address counts as " ENVELOPE_PREFIX
+                       "%s",
+                       choice->typed.bare);
         }
     }
     *count = kept;
@@ -106,14 +112,13 @@ static bool list_limited_senders(const struct choice *choice, int64_t new_limit,
         return false;
     }
     for (size_t i = 0; i < count && (count > 1 || meant[0].sender != typed->sender); i++) {
-        append_sender(out, meant[i].sender->name);
+        append_sender(out, typed, meant[i].sender);
     }
     return true;
 }
 
-int sender_list_meant(const struct bridge_client *client, const char *text,
-                      int64_t new_limit, const struct slotshare_section *names,
-                      struct sender_list *out) {
+int sender_list_meant(const struct bridge_client *client, const char *text, int64_t new_limit,
+                      const struct slotshare_section *names, struct sender_list *out) {
     const struct segment_location place = {client->name, client->directory, .read_only = true};
     const struct sender_source source = {client->name, client->directory};
     struct choice choice = {.client = client, .names = names};

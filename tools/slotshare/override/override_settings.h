@@ -31,14 +31,17 @@ enum target_kind {
 
 struct settings {
     struct bridge_client client;
-    const char *scope, *duration, *server, *sender, *address;
-    const char *name;                   /* the operand NAME; NULL: the options name the section */
-    struct conf_limit named_section;    /* the section of that name */
-    struct sender_counter sender_names; /* the names that --sender stands for */
+    const char *scope, *duration, *server, *address;
+    const char *sender;              /* as the operator writes it */
+    const char *spelling;            /* the name of one of `senders`; NULL: `sender` says it all */
+    const char *name;                /* the operand NAME; NULL: the options name the section */
+    struct conf_limit named_section; /* the section of that name */
+    struct sender_counter sender_names;               /* the names that --sender stands for */
     char address_identity[SLOTSHARE_BINDING_MAX + 1]; /* the identity that --address stands for */
     struct slotshare_section section; /* what to override; can point into the three fields above */
-    struct sender_list senders;       /* all that --sender fits; `sender` is one of them */
+    struct sender_list senders;       /* all that --sender fits */
     bool is_also_host; /* NAME stands for the [host] of that name, besides named_section */
+    bool is_answered;  /* the command has printed its success for another override of `sender` */
     bool connections, all, json;
 };
 
