@@ -78,7 +78,7 @@ static bool write_new_quotas(FILE *out, const struct quota_edit *edit) {
                        conf_format_section_and_option(limit, section),
                        may_share_counters(edit, &of_scopes, limit)
                            ? ", except where another scope has counted by the same names"
-                           : ", unless a quota had that name within its window");
+                           : ", or may inherit from a recent one of that name");
         }
     }
     if (count > QUOTAS_NAMED) {
