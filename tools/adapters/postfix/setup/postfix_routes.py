@@ -12,6 +12,7 @@ each table. The first of these rows that has the recipient's domain gives "trans
 If one of the last two has no next hop, the mail takes that of sender_dependent_relayhost_maps, or else relayhost."""
 from __future__ import annotations
 
+import itertools
 import os
 import re
 from collections.abc import Callable, Iterable, Iterator
@@ -30,6 +31,7 @@ WITHOUT_SMTP = "error", "retry", "discard", "lmtp", "local", "virtual"  # they t
 PATTERN_TABLES = "regexp:", "pcre:", "tcp:", "socketmap:"  # Postfix gives them a whole address or domain, and none of its parts
 LISTED_TABLES = "hash:", "btree:", "lmdb:", "cdb:", "dbm:", "sdbm:", "texthash:", "inline:"  # postmap -s prints their entries
 NO_ENTRY = "-"
+UNCHANGED = ":"  # an entry of transport_maps that leaves the route to the address class
 
 
 def words(value: str) -> list[str]:
@@ -58,6 +60,10 @@ def parse_entry(entry: str) -> Route:
     return Route(transport=transport, doubt=f"the next hop of {entry} can be a host")
 
 
+def is_dunno(entry: str) -> bool:
+    return entry.upper() == "DUNNO"
+
+
 class Router:
     """One instance of Postfix."""
 
@@ -70,7 +76,8 @@ class Router:
     def search(self, setting: str, table: str, keys: Iterable[str]) -> dict[str, str]:
         """postmap has the same exit status for a table that it cannot read, and for one without any of the keys. So a second table
         answers for each key that the first one lacks."""
-        if not (lines := "".join(f"{key}\n" for key in keys)):
+        lines = "".join(f"{key}\n" for key in keys)
+        if not lines:
             return {}
 
         path = table.partition(":")[2]
@@ -83,12 +90,21 @@ class Router:
 
     def first_entries(self, setting: str, keys: dict[str, list[str]]) -> dict[str, str]:
         """keys: those of each name in their order, which begins with a whole address. Return the entry of each name that has one."""
-        found: dict[str, str] = {}
+        all_keys = dict.fromkeys(itertools.chain.from_iterable(keys.values()))
+        entries: dict[str, str] = {}
         for table in words(self.setting(setting)):
-            wanted = dict.fromkeys(key for some in keys.values() for key in some if key not in found)
-            is_pattern = table.startswith(PATTERN_TABLES)
-            found |= self.search(setting, table, [key for key in wanted if not is_pattern or key == "*" or "@" in key[1:]])
-        return {name: entries[0] for name, some in keys.items() if (entries := [found[key] for key in some if key in found])}
+            wanted = [key for key in all_keys if key not in entries]
+            if table.startswith(PATTERN_TABLES):
+                wanted = [key for key in wanted if key == "*" or "@" in key[1:]]
+            entries |= self.search(setting, table, wanted)
+
+        found = {}
+        for name, keys_of_name in keys.items():
+            for key in keys_of_name:
+                if key in entries:
+                    found[name] = entries[key]
+                    break
+        return found
 
     def parents(self, setting: str, domain: str) -> list[str]:
         dot = "" if setting in words(self.setting("parent_domain_matches_subdomains")) else "."
@@ -96,58 +112,99 @@ class Router:
 
     def list_entries(self, setting: str) -> tuple[dict[str, str], bool]:
         """Return the entries of a setting's tables, and whether these are all. postmap sleeps for a second before it fails."""
-        tables = words(self.setting(setting))
-        listings = [self.postmap("-s", table) if table.startswith(LISTED_TABLES) else (1, "") for table in reversed(tables)]
-        return entries_of("\n".join(output for _, output in listings)), all(status == 0 for status, _ in listings)
+        entries: dict[str, str] = {}
+        is_complete = True
+        for table in reversed(words(self.setting(setting))):  # the first table's entry counts
+            status, output = self.postmap("-s", table) if table.startswith(LISTED_TABLES) else (1, "")
+            entries |= entries_of(output)
+            is_complete &= status == 0
+        return entries, is_complete
 
     # ---- address classes ----
+
+    def read_list(self, setting: str, path: str) -> str:
+        try:
+            with open(path, encoding="utf-8", errors="replace") as file:
+                return re.sub(r"#.*", "", file.read())
+        except OSError:
+            self.unread[setting] = path
+            return ""
 
     def items(self, setting: str, value: str, files: tuple[str, ...] = ()) -> Iterator[tuple[bool, str]]:
         """Yield the names and tables of a list of domains, each after whether it is an exception. files: those that are being read"""
         for word in words(value):
-            is_exception, item = word.startswith("!"), word.lstrip("!").removeprefix("proxy:")
+            is_exception = word.startswith("!")
+            item = word.lstrip("!").removeprefix("proxy:")
             if not item.startswith("/"):
                 yield is_exception, item
             elif item not in files:
-                try:
-                    with open(item, encoding="utf-8", errors="replace") as file:
-                        text = re.sub(r"#.*", "", file.read())
-                except OSError:
-                    self.unread[setting], text = item, ""
-                yield from ((is_exception != inner, name) for inner, name in self.items(setting, text, (*files, item)))
+                for is_inner_exception, name in self.items(setting, self.read_list(setting, item), (*files, item)):
+                    yield is_exception != is_inner_exception, name
+
+    def matched_domains(self, setting: str, item: str, keys: dict[str, set[str]]) -> list[str]:
+        """Return the domains that one name or table of a list matches. keys: those of each domain"""
+        if ":" not in item:
+            matches = {item.lower()}
+        elif item.startswith(PATTERN_TABLES):
+            matches = set(self.search(setting, item, keys.keys()))
+        else:
+            matches = set(self.search(setting, item, set().union(*keys.values())))
+        return [domain for domain in keys if keys[domain] & matches]
 
     def members(self, setting: str, domains: list[str]) -> list[str]:
         """Return the domains of a class. The first item that matches decides. Only relay_domains has subdomains."""
-        keys = {domain: {domain, *(self.parents(setting, domain) if setting == "relay_domains" else ())} for domain in domains}
+        if not domains:
+            return []
+
+        undecided = {domain: {domain} for domain in domains}
+        if setting == "relay_domains":
+            for domain, keys in undecided.items():
+                keys.update(self.parents(setting, domain))
+
         found = []
-        for is_exception, item in self.items(setting, self.setting(setting) if domains else ""):
-            wanted = keys if item.startswith(PATTERN_TABLES) else {key for some in keys.values() for key in some}
-            matches = self.search(setting, item, wanted) if ":" in item else [item.lower()]
-            for domain in [domain for domain, some in keys.items() if not some.isdisjoint(matches)]:
-                del keys[domain]
-                found += [] if is_exception else [domain]
+        for is_exception, item in self.items(setting, self.setting(setting)):
+            for domain in self.matched_domains(setting, item, undecided):
+                del undecided[domain]
+                if not is_exception:
+                    found.append(domain)
         return found
 
     def own_entries(self, domains: list[str]) -> dict[str, tuple[str, str]]:
         """For each domain that has a route of its own, return the setting that lists it, and its "transport:nexthop"."""
-        keys = {domain: [LOCAL_PART + domain, domain, *self.parents("transport_maps", domain), "*"] for domain in domains}
-        found = {domain: ("transport_maps", entry) for domain, entry in self.first_entries("transport_maps", keys).items() if entry != ":"}
+        keys = {}
+        for domain in domains:
+            keys[domain] = [LOCAL_PART + domain, domain, *self.parents("transport_maps", domain), "*"]
+
+        found = {}
+        for domain, entry in self.first_entries("transport_maps", keys).items():
+            if entry != UNCHANGED:
+                found[domain] = "transport_maps", entry
+
         for setting, transport in CLASSES.items():
             rest = [domain for domain in domains if domain not in found]
-            found |= dict.fromkeys(self.members(setting, rest), (setting, self.setting(transport)))
+            for domain in self.members(setting, rest):
+                found[domain] = setting, self.setting(transport)
         return found
 
     # ---- routes ----
 
     def entry_of_sender(self, setting: str, sender: str | None) -> str:
-        keys = {sender: [sender, sender[sender.rindex("@"):]]} if sender and "@" in sender else {}
-        entry = self.first_entries(setting, keys).get(sender or "", "")
-        return "" if entry.upper() == "DUNNO" else entry
+        if not sender or "@" not in sender:
+            return ""
+
+        at_domain = sender[sender.rindex("@"):]
+        entry = self.first_entries(setting, {sender: [sender, at_domain]}).get(sender, "")
+        return "" if is_dunno(entry) else entry
 
     def relays_of_senders(self, setting: str) -> tuple[list[Hop], bool]:
+        """Return the relays in a setting's tables, and whether these are all."""
         entries, is_complete = self.list_entries(setting)
-        return [hop for entry in dict.fromkeys(entries.values()) if entry.upper() != "DUNNO"
-                for hop in (hops_of(entry) if setting == RELAYS_OF_SENDERS else parse_entry(entry).relays)], is_complete
+        relays: list[Hop] = []
+        for entry in dict.fromkeys(entries.values()):
+            if is_dunno(entry):
+                continue
+            relays += hops_of(entry) if setting == RELAYS_OF_SENDERS else parse_entry(entry).relays
+        return relays, is_complete
 
     def with_relayhost(self, route: Route, sender: str | None, tables: list[str]) -> Route:
         """tables: the settings by which the sender can choose the transport"""
@@ -156,14 +213,16 @@ class Router:
             relays = hops_of(self.entry_of_sender(RELAYS_OF_SENDERS, sender) or self.setting("relayhost"))
             tables = [*tables, RELAYS_OF_SENDERS]
         if sender is None:
-            relays += [hop for setting in tables for hop in self.relays_of_senders(setting)[0]]
+            for setting in tables:
+                relays += self.relays_of_senders(setting)[0]
         return route._replace(relays=relays, is_certain=not any(map(self.setting, tables)))
 
     def usual_route(self, sender: str | None) -> Route:
         entry = self.entry_of_sender(TRANSPORTS_OF_SENDERS, sender)
         route = self.with_relayhost(parse_entry(entry or self.setting("default_transport")), sender, [TRANSPORTS_OF_SENDERS])
-        # The table can have another spelling of the sender.
-        return route._replace(transport="") if self.setting(TRANSPORTS_OF_SENDERS) and not entry else route
+        if self.setting(TRANSPORTS_OF_SENDERS) and not entry:
+            return route._replace(transport="")  # the table can have another spelling of the sender
+        return route
 
     def own_route(self, setting: str, entry: str, sender: str | None) -> Route:
         if setting == "relay_domains":
@@ -175,17 +234,19 @@ class Router:
         domains = {name: name.rpartition("@")[2].lower() for name in names}
         own = self.own_entries(list(domains.values()))
         usual = self.usual_route(sender)
-        distinct = {found: self.own_route(*found, sender) for found in set(own.values())}
+        route_of_entry = {(setting, entry): self.own_route(setting, entry, sender) for setting, entry in set(own.values())}
         of_address = self.first_entries("transport_maps", {name: [name] for name in names if "@" in name})
         other_relays = self.relays_of_addresses() if sender is None else {}
 
         found = []
         for name in names:
             domain = domains[name]
-            if of_address.get(name, ":") != ":":
+            if of_address.get(name, UNCHANGED) != UNCHANGED:
                 route = self.own_route("transport_maps", of_address[name], sender)
+            elif domain in own:
+                route = route_of_entry[own[domain]]
             else:
-                route = distinct[own[domain]] if domain in own else usual
+                route = usual
             route = self.qualify(domain, route)
             found.append(route._replace(relays=[*route.relays, *other_relays.get(domain, ())]))
         return found
@@ -207,36 +268,55 @@ class Router:
         if self.setting("multi_instance_directories") and re.fullmatch(r"127\..*|localhost|.*::1", route.relay):
             return Route()
 
-        rivals = ["transport_maps", *(setting for setting, transport in CLASSES.items()
-                                      if parse_entry(self.setting(transport)).relay not in ("", route.relay))]
-        doubt = next((f"{self.unread[setting]} cannot be read" for setting in rivals if setting in self.unread), route.doubt)
+        rivals = ["transport_maps"]  # the settings that can give a domain another relay
+        for setting, transport in CLASSES.items():
+            if parse_entry(self.setting(transport)).relay not in ("", route.relay):
+                rivals.append(setting)
+
+        for setting in rivals:
+            if setting in self.unread:
+                return route._replace(is_certain=False, doubt=f"{self.unread[setting]} cannot be read")
+
         has_exceptions = domain == UNLISTED and (any(map(self.setting, rivals)) or self.relay_domains_bypass(route))
-        return route._replace(is_certain=route.is_certain and not doubt and not has_exceptions, doubt=doubt)
+        return route._replace(is_certain=route.is_certain and not route.doubt and not has_exceptions)
 
     # ---- all next hops ----
 
     def survey(self) -> Survey:
         entries, is_complete = self.list_entries("transport_maps")
-        # A transport without a next hop sends straight to the domain of its key.
-        direct = [key.rpartition("@")[2] for key, entry in entries.items() if re.fullmatch(r"[^:]+:?", entry)]
-        named = [Hop(name=domain, is_direct=True) for domain in direct if not domain.startswith((".", "*"))]
-        relays = hops_of(f"{self.setting('relayhost')} {self.setting('smtp_fallback_relay')}")
-        relays += [hop for entry in {*entries.values(), *map(self.setting, WITH_TRANSPORT)} for hop in parse_entry(entry).relays]
+        direct = []
+        for key, entry in entries.items():
+            if not re.fullmatch(r"[^:]+:?", entry):
+                continue
+            # A transport without a next hop sends straight to the domain of its key.
+            domain = key.rpartition("@")[2]
+            if domain.startswith((".", "*")):
+                is_complete = False
+            else:
+                direct.append(Hop(name=domain, is_direct=True))
+
+        relays = hops_of(self.setting("relayhost")) + hops_of(self.setting("smtp_fallback_relay"))
+        for entry in {*entries.values(), *map(self.setting, WITH_TRANSPORT)}:
+            relays += parse_entry(entry).relays
         for setting in RELAYS_OF_SENDERS, TRANSPORTS_OF_SENDERS:
             of_senders, is_listed = self.relays_of_senders(setting)
             relays += of_senders
             is_complete &= is_listed
 
         # Without a relayhost, mail for relay_domains goes straight to them.
-        is_complete &= len(named) == len(direct) and self.setting("relayhost") != "" and not self.setting("multi_instance_directories")
-        return Survey(relays + named, is_complete)
+        if not self.setting("relayhost") or self.setting("multi_instance_directories"):
+            is_complete = False
+        return Survey(relays + direct, is_complete)
 
 
 def rate_delay_warnings() -> list[dict[str, str]]:
-    return [{"text": f"Postfix has {line}. It also waits that long after each message that a limit defers, so held mail delays other "
-                     "mail. If that transport sends by SMTP, write a message_rate instead, and run",
-             "command": f"postconf -X {name} && postfix reload"}
-            for line, name in re.findall(r"(?m)^((\S+_rate_delay) = 0*[1-9].*)", routes.run("postconf", "-nx")[1])]
+    _, settings = routes.run("postconf", "-nx")
+    warnings = []
+    for line, name in re.findall(r"(?m)^((\S+_rate_delay) = 0*[1-9].*)", settings):
+        text = (f"Postfix has {line}. It also waits that long after each message that a limit defers, so held mail delays other "
+                "mail. If that transport sends by SMTP, write a message_rate instead, and run")
+        warnings.append({"text": text, "command": f"postconf -X {name} && postfix reload"})
+    return warnings
 
 
 def main() -> None:
