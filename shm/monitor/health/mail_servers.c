@@ -30,6 +30,15 @@ const struct server_probe *probe_of_user(const char *user) {
     return NULL;
 }
 
+const struct server_probe *probe_named(const char *server) {
+    for (const struct server_probe *const *probe = server_probes; *probe != NULL; probe++) {
+        if (strcmp((*probe)->name, server) == 0) {
+            return *probe;
+        }
+    }
+    return NULL;
+}
+
 /* ---- files and processes ---- */
 
 bool probe_exists(const char *path) {
@@ -121,8 +130,7 @@ bool host_lacks_process(const char *name, const char *argument) {
     return host_lacks_process_in(/* groups = */ "", name, argument);
 }
 
-/* @return 0: there is none; -1: unknown */
-static pid_t find_process(const char *groups, const char *name, const char *argument) {
+pid_t probe_find_process(bool (*matches)(pid_t pid, const void *wanted), const void *wanted) {
     char comm[32];
 
     /* With hidepid, the processes of other users are unknown. */
@@ -142,8 +150,7 @@ static pid_t find_process(const char *groups, const char *name, const char *argu
         }
 
         const pid_t pid = (pid_t)strtol(entry->d_name, NULL, 10);
-        if (pid > 0 && host_process_matches(pid, name, argument) &&
-            (*groups == '\0' || strcmp(host_control_groups_of(pid).text, groups) == 0)) {
+        if (pid > 0 && matches(pid, wanted)) {
             found = pid;
         }
     }
@@ -151,12 +158,25 @@ static pid_t find_process(const char *groups, const char *name, const char *argu
     return found;
 }
 
+/* The arguments of host_lacks_process_in(). */
+struct process_pattern {
+    const char *groups, *name, *argument;
+};
+
+static bool matches_pattern(pid_t pid, const void *wanted) {
+    const struct process_pattern *pattern = wanted;
+    return host_process_matches(pid, pattern->name, pattern->argument) &&
+           (*pattern->groups == '\0' ||
+            strcmp(host_control_groups_of(pid).text, pattern->groups) == 0);
+}
+
 bool host_lacks_process_in(const char *groups, const char *name, const char *argument) {
-    return find_process(groups, name, argument) == 0;
+    return probe_find_process(matches_pattern, &(struct process_pattern){groups, name, argument}) ==
+           0;
 }
 
 pid_t host_find_process(const char *name) {
-    return find_process(/* groups = */ "", name, ANY_ARGUMENT);
+    return probe_find_process(matches_pattern, &(struct process_pattern){"", name, ANY_ARGUMENT});
 }
 
 /* ---- problems ---- */
@@ -226,7 +246,7 @@ static void add_fault(const struct server_probe *probe, const struct server_faul
 static void check_server(const struct snapshot *snapshot, const struct server_probe *probe,
                          struct problem_list *out) {
     struct server_state server;
-    if (!probe->look(&server)) {
+    if (probe->daemon == NULL || !probe->look(&server)) {
         return;
     }
 
@@ -283,6 +303,9 @@ bool host_server_may_be_starting(const struct snapshot *snapshot) {
 /* Return whether a server that is not on is a way of sending. A stopped one may never be meant to
  * run, if something else sends the host's mail. Otherwise, its queue leaves at its next start. */
 static bool may_send_without_slotshare(const char *daemon, bool has_other_way) {
+    if (daemon == NULL) {
+        return true;
+    }
     return can_see_all_processes() && (!has_other_way || !host_lacks_process(daemon, ANY_ARGUMENT));
 }
 

@@ -32,12 +32,14 @@ struct server_state {
 };
 
 struct server_probe {
-    const char *name, *command;  /**< as in its adapter.json */
-    const char *daemon;          /**< a pattern for the name of its process */
+    const char *name;            /**< as in its adapter.json */
+    const char *command;         /**< of slotshare, which has the verbs `on` and `check` */
+    const char *daemon;          /**< a pattern for the name of its process; NULL: see `look` */
     const char *start_arguments; /**< of its program, on a host without systemd */
     const char *users[2];        /**< that make its connections */
 
-    /** @return false: the server is not installed */
+    /** Without a `daemon`, this finds only a server that runs, and only for the ways of sending.
+     * @return false: the host shows no such server */
     bool (*look)(struct server_state *out);
 
     /** Return whether a server that is not on shows signs that it should be. */
@@ -49,6 +51,12 @@ extern const struct server_probe *const server_probes[];
 
 /** @return NULL: no probe has this user */
 const struct server_probe *probe_of_user(const char *user);
+
+/** @return NULL: no probe has this name */
+const struct server_probe *probe_named(const char *server);
+
+/** @return the first process that matches; 0: there is none; -1: unknown */
+pid_t probe_find_process(bool (*matches)(pid_t pid, const void *wanted), const void *wanted);
 
 /** @return false and errno */
 bool probe_exists(const char *path);

@@ -6,6 +6,7 @@ import os
 import shutil
 import subprocess
 import unittest
+from pathlib import Path
 
 from kit import namespaces
 from kit.holder_report import reporting
@@ -62,6 +63,67 @@ class Forgotten(Case):
     def test_never_a_witness(self):
         self.begin("w")
         self.assertEqual(self.forgotten(), set())
+
+
+@needs_adapters
+class Haraka(Case):
+    """It is not in PATH."""
+
+    def setUp(self):
+        super().setUp()
+        os.mkdir(USUAL, 0o700)
+        self.addCleanup(shutil.rmtree, USUAL)
+        self.environment["SLOTSHARE_DIR"] = USUAL
+        self.make_segment()
+        for folder in "bin", "config", "plugins":
+            os.mkdir(self.path(folder))
+        self.write("config/plugins", "site\n# slotshare\n")
+
+    def run_as(self, name, *arguments, script="bin/haraka"):
+        os.symlink("/bin/sh", self.path(name))
+        process = self.start("env", "-C", self.folder, "bash", "-c", f'exec -a {name} ./{name} "$@"', "-",
+                             self.write(script, "read line"), *arguments, stdin=subprocess.PIPE)
+        eventually("it runs", lambda: Path(f"/proc/{process.pid}/comm").read_text() == f"{name}\n")
+
+    def pause(self, name="far.example"):
+        """Return the exit status, the ways, and the command or else the text of each gap."""
+        status, text, _ = self.call(SLOTSHARE, "pause", "--to", name, "--json")
+        host = json.loads(text)["hosts"][0]
+        return status, [way["name"] for way in host["ways"]], [gap.get("command", gap["text"]) for gap in host["gaps"]]
+
+    def test_a_pause_needs_the_plugin(self):
+        self.run_as("node", "-c", self.folder)
+        self.assertEqual(self.pause(), (FULL, ["Haraka"], ["slotshare haraka on"]))
+        for question in ["status"], ["explain", "--domain", "far.example"]:
+            self.assertIn("Haraka on this host is NOT under the limits", self.call(SLOTSHARE, *question)[1])
+        self.write("config/plugins", "site\nslotshare\n")
+        self.assertEqual(self.pause(), (0, ["Haraka"], []))
+
+    def test_one_of_two_lacks_the_plugin(self):
+        os.makedirs(self.path("second/config"))
+        self.write("second/config/plugins", "slotshare\n")
+        self.run_as("node", "--configs=second")
+        self.assertEqual(self.pause()[0], 0)
+        self.run_as("MainThread", "-c", ".")
+        self.assertEqual(self.pause()[0], FULL)
+
+    def test_without_its_folder_the_report_of_the_plugin_counts(self):
+        shutil.rmtree(self.path("config"))
+        self.run_as("Haraka")
+        self.assertEqual(self.pause(), (FULL, ["Haraka"], ["slotshare haraka on"]))
+        Path(f"{USUAL}/haraka-0123.json").touch()
+        self.assertEqual(self.pause()[0], 0)
+
+    def test_it_is_asked_for_its_routes(self):
+        self.write("config/plugins", "site\nslotshare\n")
+        self.write("plugins/site.js", "exports.hook_get_mx = next => next(OK, 'smtp.relay.example');")
+        self.run_as("node", "-c", self.folder)
+        self.assertIn("has the hook get_mx", self.pause("*.far.example")[2][0])
+
+    def test_other_programs_are_no_haraka(self):
+        self.run_as("node", "/var/log/haraka", script="bin/shop")
+        self.run_as("less")
+        self.assertNotIn("Haraka", self.pause()[1])
 
 
 if __name__ == "__main__":

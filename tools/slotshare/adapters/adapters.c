@@ -9,6 +9,7 @@
 #include <string.h>
 #include <unistd.h>
 
+#include "shm/monitor/health/server_probe.h"
 #include "shm/monitor/status_file.h"
 #include "shm/util/json_fields.h"
 #include "tools/slotshare/adapters/server_query.h"
@@ -70,7 +71,10 @@ bool adapter_is_present(const json_t *adapter) {
             return true;
         }
     }
-    return false;
+
+    const struct server_probe *probe = probe_named(field_text(adapter, "name"));
+    struct server_state unused;
+    return probe != NULL && probe->look(&unused);
 }
 
 bool adapter_serves_directory(const json_t *adapter, const char *directory) {

@@ -195,22 +195,32 @@ bool stops_print_summary(FILE *out, const struct stops *stops, bool may_be_bypas
     return count > 0;
 }
 
-bool stops_print_servers_that_are_off(FILE *out, const char *before,
-                                      const struct snapshot *snapshot) {
+json_t *stops_list_servers_that_are_off(const struct snapshot *snapshot) {
     json_t *ways = snapshot->gate.state != GATE_RUNS ? host_list_ways_of_sending(snapshot) : NULL;
-    bool has_any = false;
+    json_t *names = json_array();
     size_t i;
     const json_t *way;
 
     json_array_foreach(ways, i, way) {
         if (!field_is_true(way, "obeys") && !field_equals(way, "name", WAY_BYPASS)) {
-            print_line(out, "%s%s on this host is NOT under the limits, so nothing stops its mail.",
-                       before, field_text(way, "name"));
-            has_any = true;
+            (void)json_array_append(names, json_object_get(way, "name"));
         }
     }
     json_decref(ways);
-    return has_any;
+    return names;
+}
+
+bool stops_print_servers_that_are_off(FILE *out, const char *before,
+                                      const struct snapshot *snapshot) {
+    json_t *names = stops_list_servers_that_are_off(snapshot);
+    const size_t count = json_array_size(names);
+
+    for (size_t i = 0; i < count; i++) {
+        print_line(out, "%s%s on this host is NOT under the limits, so nothing stops its mail.",
+                   before, json_string_value(json_array_get(names, i)));
+    }
+    json_decref(names);
+    return count > 0;
 }
 
 void stops_print_pause_command(FILE *out, const struct bridge_client *client, enum pause_kind kind,

@@ -46,8 +46,11 @@ void stops_print(const struct stops *stops, const char *before);
  * @return false: there are none */
 bool stops_print_summary(FILE *out, const struct stops *stops, bool may_be_bypassed);
 
-/** Print a line for each mail server of this host that runs without slotshare, and that the gate
- * does not hold. @return false: there is none */
+/** Return a new array with the name of each mail server of this host that runs without slotshare,
+ * and that the gate does not hold. */
+json_t *stops_list_servers_that_are_off(const struct snapshot *snapshot);
+
+/** Print a line for each of those. @return false: there is none */
 bool stops_print_servers_that_are_off(FILE *out, const char *before,
                                       const struct snapshot *snapshot);
 

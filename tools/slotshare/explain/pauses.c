@@ -57,6 +57,15 @@ static void write_gap_of_member(FILE *line, const json_t *pause) {
     }
 }
 
+static void write_servers_that_are_off(FILE *line, const struct snapshot *snapshot) {
+    json_t *names = stops_list_servers_that_are_off(snapshot);
+    for (size_t i = 0; i < json_array_size(names); i++) {
+        fprintf(line, "\nbut %s on this host is NOT under the limits, so its mail leaves",
+                json_string_value(json_array_get(names, i)));
+    }
+    json_decref(names);
+}
+
 bool explain_write_verdict_paused(FILE *line, const struct findings *facts) {
     const json_t *gap = NULL;
     bool is_paused = false;
@@ -85,6 +94,9 @@ bool explain_write_verdict_paused(FILE *line, const struct findings *facts) {
         is_paused = true;
     }
 
+    if (is_paused) {
+        write_servers_that_are_off(line, &facts->snapshot);
+    }
     if (is_paused && facts->queue != NULL) {
         fprintf(line, "\n%" PRId64 " queued", field_number(facts->queue, "queued"));
     }
