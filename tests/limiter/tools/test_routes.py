@@ -82,9 +82,46 @@ class Postfix(RoutesCase):
     def test_the_relay_of_one_address_hides_its_domain(self):
         self.environment["relayhost"] = ""
         self.table({"vip@far.example": "smtp:[own.example]", "vip@near.example": "smtp:[other.example]"})
-        self.assertIn("pause --to own.example", self.type("pause --to far.example", FULL))
+        gap = r"sends the mail for vip@far.example through own.example\..* pause --to own.example"
+        self.assertRegex(" ".join(self.type("pause --to far.example", FULL).split()), gap)
+        self.assertRegex(self.explanation(), f"mail is PAUSED.* some of its mail is NOT paused.*{gap}")
         self.type("pause --to own.example")
         self.type("pause --to far.example")
+        self.assertNotIn("NOT paused", self.explanation())
+
+    def explanation(self):
+        return " ".join(self.call(SLOTSHARE, "explain", "--server", self.dns, "far.example")[1].split())
+
+    def test_a_pattern_for_some_addresses_leaves_a_doubt_until_its_relay_is_paused(self):
+        self.environment["relayhost"] = ""
+        self.table({}, "pcre:" + self.write("rules", "/^vip@far\\.example$/ smtp:[own.example]\n"))
+        self.assertIn("may send the mail for addresses that match /^vip@far", " ".join(self.type("pause --to far.example", FULL).split()))
+        self.assertIn("PERHAPS paused", self.explanation())
+        self.type("pause --to near.example")
+        self.type("pause --to own.example")
+        self.type("pause --to far.example")
+
+    def test_which_patterns_leave_a_doubt(self):
+        relay = "smtp:[own.example]"
+        doubtful = (f"/^vip@/ {relay}", f"/^vip/ {relay}", f"|^(a\\|b)-.*@FAR\\.|i {relay}", f"/^(ann@near\\.example|bob@far\\.example)$/ {relay}",
+                    f"if /^vip@/\n/far/\n# why\n  {relay}\nendif", f"if /@near/\nendif\n/^vip@/ {relay}", f"!/^[a-m].*@/ {relay}",
+                    f"/^vip@[[:alpha:]]+\\.example/ {relay}", "/^vip@(.*)/ smtp:[mail.$1]", "/^vip@/ slow:mailhub")
+        harmless = (f"/^vip@near\\.example$/ {relay}", f"/^(ann@near\\.example|bob@near\\.example)$/ {relay}", f"# /^vip@/ {relay}",
+                    f"/@(gmail|yahoo)\\.com$/ {relay}", f"/^[^@]+@near/ {relay}", f"/gmail\\.com/ {relay}", f"/^.*\\.ru$/ {relay}",
+                    f"/@far\\./ smtp:\n/^(.*)@(.*)$/ {relay}", f"if /@near/\n/^vip@/ {relay}\nendif", "/^vip@far/ slow:",
+                    "/^list@far/ lmtp:[127.0.0.1]:8024", "/^noreply@/ discard:no. Thanks", f"/^gmail\\.com$/ {relay}")
+        self.environment |= {"relayhost": "", "transport_maps": f"regexp:{self.path('rules')}"}
+        for rules in *doubtful, *harmless:
+            with self.subTest(rules):
+                self.write("rules", rules + "\n")
+                self.type("pause --to far.example", FULL if rules in doubtful else 0)
+        self.environment["transport_maps"] = f"regexp:{{ {{/^a@near/ smtp:}}, {{ /^vip@/ {relay} }} }}"
+        self.type("pause --to far.example", FULL)
+
+    def test_a_pattern_gives_a_sender_a_relay(self):
+        rules = self.write("rules", "/@shop/ [own.example]:587\n/./ DUNNO\n")
+        self.environment |= {"relayhost": "", "sender_dependent_relayhost_maps": f"regexp:{rules}"}
+        self.assertIn("pause --to own.example", self.type("pause --to far.example", FULL))
 
     def test_a_relay_hides_a_provider(self):
         self.all_say(False, "google", "gmail.com")

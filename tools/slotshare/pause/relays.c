@@ -176,17 +176,29 @@ static bool pause_names_relay(const json_t *way, const struct pause_target *targ
     return false;
 }
 
-/* Return the first relay of a route that no pause holds; NULL: there is none. */
-static const char *find_open_relay(const struct receiver_pauses *pauses, const json_t *route) {
+/* Return the first hop of a route that no pause holds; NULL: there is none. */
+static const json_t *find_open_relay(const struct receiver_pauses *pauses, const json_t *route) {
     size_t i;
     const json_t *relay;
 
     json_array_foreach(json_object_get(route, "relays"), i, relay) {
         if (!any_pause_holds(pauses, field_text(relay, "name"))) {
-            return field_text(relay, "name");
+            return relay;
         }
     }
     return NULL;
+}
+
+static void add_gap_of_some_recipients(const struct bridge_client *client, const json_t *way,
+                                       const json_t *relay, json_t *gaps) {
+    const bool is_uncertain = field_is_true(relay, "is_uncertain");
+    const char *name = field_text(relay, "name");
+
+    answer_add_remark(gaps, is_uncertain ? GAP_NO_ANSWER : GAP_RELAY,
+                      answer_pause_command(client, PAUSE_TO, name),
+                      "%s %s the mail for %s through %s. To pause all mail through that relay",
+                      field_text(way, "name"), is_uncertain ? "may send" : "sends",
+                      field_text(relay, "only_for"), name);
 }
 
 /* Return whether a pause holds its mail also behind a relay that is not known. */
@@ -200,7 +212,7 @@ static void judge_pause(const struct bridge_client *client, const json_t *way,
                         const struct receiver_pauses *pauses, const struct receiver_pause *pause,
                         const json_t *routes) {
     json_t *domains = list_domains(&pause->target, way);
-    const char *relay = NULL;
+    const json_t *relay = NULL;
     const char *doubt = "";
     const char *domain;
     json_t *unused;
@@ -216,8 +228,11 @@ static void judge_pause(const struct bridge_client *client, const json_t *way,
     }
     json_decref(domains);
 
-    if (relay != NULL && !pause_names_relay(way, &pause->target)) {
-        add_gap_of_relay(client, way, &pause->target, relay, pause->gaps);
+    const bool has_open_relay = relay != NULL && !pause_names_relay(way, &pause->target);
+    if (has_open_relay && *field_text(relay, "only_for") != '\0') {
+        add_gap_of_some_recipients(client, way, relay, pause->gaps);
+    } else if (has_open_relay) {
+        add_gap_of_relay(client, way, &pause->target, field_text(relay, "name"), pause->gaps);
     } else if (*doubt != '\0' && !pauses->holds_all_mail &&
                !holds_on_any_route(way, &pause->target)) {
         answer_add_remark(pause->gaps, GAP_NO_ANSWER, /* command = */ NULL,

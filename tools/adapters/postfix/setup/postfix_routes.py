@@ -12,11 +12,13 @@ each table. The first of these rows that has the recipient's domain gives "trans
 If one of the last two has no next hop, the mail takes that of sender_dependent_relayhost_maps, or else relayhost."""
 from __future__ import annotations
 
+import contextlib
 import itertools
 import os
 import re
 from collections.abc import Callable, Iterable, Iterator
 
+import postfix_patterns
 import routes
 from routes import LOCAL_PART, UNLISTED, Hop, Route, Survey, hops_of
 
@@ -31,6 +33,7 @@ WITHOUT_SMTP = "error", "retry", "discard", "lmtp", "local", "virtual"  # they t
 PATTERN_TABLES = "regexp:", "pcre:", "tcp:", "socketmap:"  # Postfix gives them a whole address or domain, and none of its parts
 LISTED_TABLES = "hash:", "btree:", "lmdb:", "cdb:", "dbm:", "sdbm:", "texthash:", "inline:"  # postmap -s prints their entries
 NO_ENTRY = "-"
+NAMED_MAX = 3  # recipients of one relay
 UNCHANGED = ":"  # an entry of transport_maps that leaves the route to the address class
 
 
@@ -62,6 +65,25 @@ def parse_entry(entry: str) -> Route:
 
 def is_dunno(entry: str) -> bool:
     return entry.upper() == "DUNNO"
+
+
+def fixed_relays(hops: Iterable[Hop]) -> list[Hop]:
+    """Leave out those whose name a rule takes from the address."""
+    return [hop for hop in hops if "$" not in hop["name"]]
+
+
+def name_recipients(names: list[str]) -> str:
+    text = ", ".join(sorted(names)[:NAMED_MAX])
+    if len(names) > NAMED_MAX:
+        text += f" and {len(names) - NAMED_MAX} more"
+    return text
+
+
+def route_of_some(entry: str, recipients: str, is_uncertain: bool) -> Route:
+    route = parse_entry(entry)
+    if route.doubt or fixed_relays(route.relays) != list(route.relays):
+        return Route(doubt=f"it routes {recipients} to {entry}")
+    return Route([hop | Hop(only_for=recipients, is_uncertain=is_uncertain) for hop in route.relays])
 
 
 class Router:
@@ -119,6 +141,20 @@ class Router:
             entries |= entries_of(output)
             is_complete &= status == 0
         return entries, is_complete
+
+    def list_rules(self, setting: str) -> list[postfix_patterns.Rule]:
+        """Return the rules of a setting's regexp and pcre tables. search() notes one that cannot be read."""
+        rules: list[postfix_patterns.Rule] = []
+        for table in words(self.setting(setting)):
+            kind, _, source = table.partition(":")
+            if kind not in ("regexp", "pcre"):
+                continue
+            if source.startswith("{"):
+                rules += postfix_patterns.parse([rule[1:-1] for rule in words(source[1:-1])])
+            else:
+                with contextlib.suppress(OSError), open(source, encoding="utf-8", errors="replace") as file:
+                    rules += postfix_patterns.parse(postfix_patterns.logical_lines(file.read()))
+        return rules
 
     # ---- address classes ----
 
@@ -199,12 +235,13 @@ class Router:
     def relays_of_senders(self, setting: str) -> tuple[list[Hop], bool]:
         """Return the relays in a setting's tables, and whether these are all."""
         entries, is_complete = self.list_entries(setting)
+        results = [rule.result for rule in self.list_rules(setting)]
         relays: list[Hop] = []
-        for entry in dict.fromkeys(entries.values()):
+        for entry in dict.fromkeys([*entries.values(), *results]):
             if is_dunno(entry):
                 continue
             relays += hops_of(entry) if setting == RELAYS_OF_SENDERS else parse_entry(entry).relays
-        return relays, is_complete
+        return fixed_relays(relays), is_complete
 
     def with_relayhost(self, route: Route, sender: str | None, tables: list[str]) -> Route:
         """tables: the settings by which the sender can choose the transport"""
@@ -236,7 +273,7 @@ class Router:
         usual = self.usual_route(sender)
         route_of_entry = {(setting, entry): self.own_route(setting, entry, sender) for setting, entry in set(own.values())}
         of_address = self.first_entries("transport_maps", {name: [name] for name in names if "@" in name})
-        other_relays = self.relays_of_addresses() if sender is None else {}
+        exceptions = self.routes_of_addresses(set(domains.values())) if sender is None else {}
 
         found = []
         for name in names:
@@ -248,15 +285,28 @@ class Router:
             else:
                 route = usual
             route = self.qualify(domain, route)
-            found.append(route._replace(relays=[*route.relays, *other_relays.get(domain, ())]))
+            for exception in exceptions.get(domain, ()):
+                route = route._replace(relays=[*route.relays, *exception.relays], doubt=route.doubt or exception.doubt)
+            found.append(route)
         return found
 
-    def relays_of_addresses(self) -> dict[str, list[Hop]]:
-        """Return by domain the relays that transport_maps has for single recipients."""
-        found: dict[str, list[Hop]] = {}
+    def routes_of_addresses(self, domains: set[str]) -> dict[str, list[Route]]:
+        """Return by domain the routes that transport_maps has for only some of its recipients. The certain ones come first."""
+        addresses: dict[tuple[str, str], list[str]] = {}  # by domain and entry
         for key, entry in self.list_entries("transport_maps")[0].items():
             if "@" in key:
-                found.setdefault(key.rpartition("@")[2].lower(), []).extend(parse_entry(entry).relays)
+                addresses.setdefault((key.rpartition("@")[2].lower(), entry), []).append(key)
+
+        found: dict[str, list[Route]] = {}
+        for (domain, entry), keys in addresses.items():
+            found.setdefault(domain, []).append(route_of_some(entry, name_recipients(keys), is_uncertain=False))
+
+        for rule in self.list_rules("transport_maps"):
+            pattern = rule.pattern_of_addresses()
+            route = route_of_some(rule.result, f"addresses that match {pattern}", is_uncertain=True)
+            if pattern and (route.relays or route.doubt):
+                for domain in filter(rule.can_match, domains):
+                    found.setdefault(domain, []).append(route)
         return found
 
     def relay_domains_bypass(self, usual: Route) -> bool:
@@ -298,6 +348,8 @@ class Router:
         relays = hops_of(self.setting("relayhost")) + hops_of(self.setting("smtp_fallback_relay"))
         for entry in {*entries.values(), *map(self.setting, WITH_TRANSPORT)}:
             relays += parse_entry(entry).relays
+        for rule in self.list_rules("transport_maps"):
+            relays += fixed_relays(parse_entry(rule.result).relays)
         for setting in RELAYS_OF_SENDERS, TRANSPORTS_OF_SENDERS:
             of_senders, is_listed = self.relays_of_senders(setting)
             relays += of_senders
