@@ -7,6 +7,7 @@
 
 #include "conf/base/address_name.h"
 #include "conf/base/local_user.h"
+#include "conf/base/next_hop.h"
 #include "conf/base/parser.h"
 #include "conf/base/passwd_file.h"
 
@@ -237,19 +238,15 @@ const char *typed_name_strip_relay(const char *text, char buffer[SPELLING_BYTES]
         return text;
     }
 
-    const bool has_brackets = *text == '[';
-    const char *host = has_brackets ? text + 1 : text;
-    const size_t length = strcspn(host, has_brackets ? "]" : ":");
-    if (length == 0 || host[length] == '\0') {
+    const struct next_hop hop = next_hop_split(text);
+    const bool has_port = is_port(hop.rest, hop.is_host);
+    const bool has_dot = strcspn(hop.name, ".:") < hop.length; /* or it is an IPv6 address */
+    const bool is_relay = hop.is_host ? has_port || *hop.rest == '\0' : has_port && has_dot;
+    if (hop.length == 0 || !is_relay) {
         return text;
     }
 
-    const char *port = has_brackets ? host + length + 1 : host + length;
-    const bool has_dot = strcspn(host, ".:") < length; /* or it is an IPv6 address */
-    if ((*port != '\0' && !is_port(port, has_brackets)) || (!has_brackets && !has_dot)) {
-        return text;
-    }
-    (void)stpcpy(mempcpy(buffer, host, length), has_dot ? "" : ".");
+    (void)stpcpy(mempcpy(buffer, hop.name, hop.length), has_dot ? "" : ".");
     return buffer;
 }
 

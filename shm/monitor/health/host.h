@@ -25,7 +25,8 @@ bool host_server_may_be_starting(const struct snapshot *snapshot);
  * List the ways by which this host is known to send mail, for the answer of `slotshare pause`.
  * Programs that use a library show only while they send, or not at all.
  * @return a new array. An element has "name", such as "Postfix", WAY_GATE or WAY_BYPASS; "obeys",
- *         whether it asks for slots; and for a mail server "relay" and "lifetime_s", if known
+ *         whether it asks for slots; and for a mail server "relay" and "lifetime_s", if known,
+ *         and "relay_is_uncertain" if it can have another relay
  */
 json_t *host_list_ways_of_sending(const struct snapshot *snapshot);
 #define WAY_GATE "the gate"

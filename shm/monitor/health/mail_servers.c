@@ -8,6 +8,7 @@
 #include <unistd.h>
 
 #include "base/macros.h"
+#include "conf/base/next_hop.h"
 #include "shm/monitor/bypass/detect_bypass.h"
 #include "shm/monitor/health/server_probe.h"
 #include "shm/util/json_fields.h"
@@ -69,28 +70,65 @@ int probe_count_lines(const char *path, const char *pattern) {
     return count;
 }
 
-void probe_read_host(const char *path, const char *name, char out[SLOTSHARE_DOMAIN_MAX + 1]) {
+/* Exim writes NAME::PORT and NAME/MX, and separates its relays by ":" or ";". */
+static struct usual_relay parse_relay(const char *value) {
+    static const char port_or_option[] = ":/0123456789abcdefghijklmnopqrstuvwxyzMX";
+    struct usual_relay relay = {.name = ""};
+    const struct next_hop hop = next_hop_split(value);
+    const size_t before_option = strcspn(hop.name, ";/");
+    const size_t length = MIN(hop.length, before_option);
+
+    if (memchr(hop.name, '$', length) != NULL) {
+        relay.is_uncertain = true;
+        return relay;
+    }
+    (void)snprintf(relay.name, sizeof relay.name, "%.*s", (int)length, hop.name);
+
+    const char *further = length < hop.length ? hop.name + length : hop.rest;
+    further += strspn(further, port_or_option);
+    relay.is_uncertain = further[strspn(further, NEXT_HOP_SEPARATORS)] != '\0';
+    return relay;
+}
+
+/* Return the value of a line "NAME = VALUE"; NULL: it is another line. */
+static const char *value_of_line(const char *line, const char *name) {
+    if (strncmp(line, name, strlen(name)) != 0) {
+        return NULL;
+    }
+
+    const char *rest = line + strlen(name);
+    rest += strspn(rest, " \t");
+    return *rest == '=' ? rest + strspn(rest, "= \t") : NULL;
+}
+
+struct usual_relay probe_read_relay(const char *path, const char *name) {
+    struct usual_relay relay = {.name = ""};
+    bool is_in_setting = false;
     char line[1024];
 
     FILE *file = fopen(path, "re");
     if (file == NULL) {
-        return;
+        return relay;
     }
 
     while (fgets(line, sizeof line, file) != NULL) {
-        if (strncmp(line, name, strlen(name)) != 0) {
+        const char *text = line + strspn(line, " \t\n");
+        if (*text == '\0' || *text == '#') {
+            continue;
+        }
+        if (text != line) { /* it continues the line before */
+            relay.is_uncertain |= is_in_setting;
             continue;
         }
 
-        const char *value = line + strlen(name);
-        value += strspn(value, " \t");
-        if (*value == '=') {
-            value += strspn(value, "= \t[");
-            const char *ends = value[-1] == '[' ? "]" : ":;,/ \t\n";
-            (void)snprintf(out, SLOTSHARE_DOMAIN_MAX + 1, "%.*s", (int)strcspn(value, ends), value);
+        const char *value = value_of_line(line, name);
+        is_in_setting = value != NULL;
+        if (is_in_setting) {
+            relay = parse_relay(value);
         }
     }
     (void)fclose(file);
+    return relay;
 }
 
 bool host_process_matches(pid_t pid, const char *name, const char *argument) {
@@ -279,12 +317,21 @@ void host_check_mail_servers(const char *segment_path, const struct snapshot *sn
 
 /* ---- the ways of sending ---- */
 
-/* Add a way, unless the list has it. */
-static void add_way(json_t *ways, const char *name, bool obeys, const char *relay) {
+/* Add a way, unless the list has it. @return that element */
+static json_t *add_way(json_t *ways, const char *name, bool obeys) {
     if (field_find_by_name(ways, name) == NULL) {
-        (void)json_array_append_new(ways, json_pack("{s:o, s:b, s:o*}", "name",
-                                                    text_to_json_string(name), "obeys", obeys,
-                                                    "relay", text_json_if_nonempty(relay)));
+        (void)json_array_append_new(
+            ways, json_pack("{s:o, s:b}", "name", text_to_json_string(name), "obeys", obeys));
+    }
+    return (json_t *)field_find_by_name(ways, name);
+}
+
+static void set_relay_of_way(json_t *way, const struct usual_relay *relay) {
+    if (*relay->name != '\0') {
+        (void)json_object_set_new(way, "relay", text_to_json_string(relay->name));
+    }
+    if (relay->is_uncertain) {
+        (void)json_object_set_new(way, "relay_is_uncertain", json_true());
     }
 }
 
@@ -319,7 +366,7 @@ static void add_installed_servers(json_t *ways, bool has_other_way) {
 
         if (server.is_on || server.obeys ||
             (!server.is_local_only && may_send_without_slotshare(probe->daemon, has_other_way))) {
-            add_way(ways, probe->name, server.obeys, server.relay);
+            set_relay_of_way(add_way(ways, probe->name, server.obeys), &server.relay);
         }
     }
 }
@@ -339,18 +386,17 @@ json_t *host_list_ways_of_sending(const struct snapshot *snapshot) {
     /* Reports also show the servers in other containers. */
     for (size_t i = 0; i < snapshot->reports.count; i++) {
         const struct mail_report *report = snapshot->reports.report[i];
-        add_way(ways, report->server, /* obeys = */ true, /* relay = */ "");
+        json_t *way = add_way(ways, report->server, /* obeys = */ true);
         if (report->lifetime_s > 0) {
-            (void)json_object_set_new((json_t *)field_find_by_name(ways, report->server),
-                                      "lifetime_s", json_integer(report->lifetime_s));
+            (void)json_object_set_new(way, "lifetime_s", json_integer(report->lifetime_s));
         }
     }
 
     if (snapshot->gate.state == GATE_RUNS) {
-        add_way(ways, WAY_GATE, /* obeys = */ true, /* relay = */ "");
+        (void)add_way(ways, WAY_GATE, /* obeys = */ true);
     }
     if (bypass_connection_count(snapshot->without_slot) > 0) {
-        add_way(ways, WAY_BYPASS, /* obeys = */ false, /* relay = */ "");
+        (void)add_way(ways, WAY_BYPASS, /* obeys = */ false);
     }
     return ways;
 }

@@ -21,13 +21,19 @@ struct server_fault {
     const char *awaits_warning; /**< it counts only once its holder warns about this; NULL: now */
 };
 
+/** The relay of the mail that has no route of its own, for other members. */
+struct usual_relay {
+    char name[SLOTSHARE_DOMAIN_MAX + 1]; /**< "": there is none, or it is unknown */
+    bool is_uncertain;                   /**< the mail can take one that `name` does not tell */
+};
+
 struct server_state {
     const char *program;  /**< its command, and its unit of systemd */
     bool is_on;           /**< `slotshare COMMAND on` has set it up */
     bool obeys;           /**< it asks for slots, or will after its start */
     bool may_be_starting; /**< it does not obey yet, which is normal for a moment */
     bool is_local_only;
-    char relay[SLOTSHARE_DOMAIN_MAX + 1]; /**< the usual one, for other members; "": none */
+    struct usual_relay relay;
     struct server_fault fault;
 };
 
@@ -64,6 +70,6 @@ bool probe_exists(const char *path);
 /** Count the lines of a file that match a pattern, ignoring comments, indentation and case. */
 int probe_count_lines(const char *path, const char *pattern);
 
-/** Write the first host of a file's last line "NAME = VALUE", without brackets and port. Without
- * such a line, `out` stays as it is. */
-void probe_read_host(const char *path, const char *name, char out[SLOTSHARE_DOMAIN_MAX + 1]);
+/** Read a file's last line "NAME = VALUE". Only a single relay that is written out on that line is
+ * certain, because a probe expands no variable. */
+struct usual_relay probe_read_relay(const char *path, const char *name);

@@ -96,7 +96,7 @@ static bool look(struct server_state *out) {
                                  .is_local_only = has_line(config, "DCconfig_local=*")};
 
     if (has_line(config, "DCconfig_smarthost=*") || has_line(config, "DCconfig_satellite=*")) {
-        probe_read_host(config, "DCsmarthost", out->relay);
+        out->relay = probe_read_relay(config, "DCsmarthost");
     }
     if (out->is_on) {
         out->fault = find_fault(transports, limited);

@@ -58,7 +58,7 @@ static bool look(struct server_state *out) {
                                  .is_on = is_on(),
                                  .is_local_only =
                                      probe_count_lines(MAIN_CF, "default_transport*=*error*") > 0};
-    probe_read_host(MAIN_CF, "relayhost", out->relay);
+    out->relay = probe_read_relay(MAIN_CF, "relayhost");
     if (!out->is_on) {
         return true;
     }

@@ -57,7 +57,8 @@ def run(*command: str, keys: str = "") -> tuple[int, str]:
 
 def hops_of(text: str) -> list[Hop]:
     """Split a list of NAME, NAME:PORT or [NAME]:PORT."""
-    return [Hop(name=host or name, is_host=bool(host)) for host, name in re.findall(r"(?:\[([^]]+)]|([^\s,:]+))[^\s,]*", text.lower())]
+    found = re.findall(r"(?:\[(?:ipv6:)?([^]]+)]|([^\s,:]+))[^\s,]*", text.lower())
+    return [Hop(name=host or name, is_host=bool(host)) for host, name in found]
 
 
 def begin() -> None:

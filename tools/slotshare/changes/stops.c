@@ -40,7 +40,13 @@ const char *stops_verdict_on_pause(const json_t *pause) {
     if (stops_find_gap(pause, GAP_NO_ANSWER) != NULL) {
         return "PERHAPS paused on this host: ";
     }
-    return stops_find_gap(pause, GAP_MEMBER) != NULL ? "NOT paused on all hosts: " : "PAUSED: ";
+    if (stops_find_gap(pause, GAP_MEMBER) != NULL) {
+        return "NOT paused on all hosts: ";
+    }
+    if (stops_find_gap(pause, GAP_MEMBER_NO_ANSWER) != NULL) {
+        return "PERHAPS not paused on all hosts: ";
+    }
+    return "PAUSED: ";
 }
 
 static void print_gaps(FILE *out, const json_t *gaps) {

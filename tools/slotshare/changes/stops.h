@@ -14,6 +14,7 @@
 #define GAP_RELAY "relay"         /**< the cause of a gap: a relay hides the receiver */
 #define GAP_NO_ANSWER "no-answer" /**< it is unknown whether one does */
 #define GAP_MEMBER "member-relay" /**< one does on another host */
+#define GAP_MEMBER_NO_ANSWER "member-no-answer" /**< one may on another host */
 
 /** Return the first of the "gaps" of a pause or a host that has this cause; NULL: none has. */
 const json_t *stops_find_gap(const json_t *owner, const char *cause);

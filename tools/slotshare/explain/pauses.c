@@ -49,19 +49,11 @@ static const json_t *find_gap_of_relay(const struct findings *facts, const json_
     return has_route && relays_name_is_domain(target->text) ? NULL : gap;
 }
 
-/* A pause that holds the mail in question can miss that of some recipients or senders. */
-static void write_gap_of_other_mail(FILE *line, const json_t *pause) {
-    const json_t *gap = stops_find_gap(pause, GAP_RELAY);
+/* A pause that holds the mail in question can miss that of other recipients, senders or hosts. */
+static void write_gap(FILE *line, const json_t *pause, const char *cause, const char *verdict) {
+    const json_t *gap = stops_find_gap(pause, cause);
     if (gap != NULL) {
-        fprintf(line, "\nsome of its mail is NOT paused. %s:\t%s", field_text(gap, "text"),
-                field_text(gap, "command"));
-    }
-}
-
-static void write_gap_of_member(FILE *line, const json_t *pause) {
-    const json_t *gap = stops_find_gap(pause, GAP_MEMBER);
-    if (gap != NULL) {
-        fprintf(line, "\nit is NOT paused on all hosts. %s:\t%s", field_text(gap, "text"),
+        fprintf(line, "\n%s. %s:\t%s", verdict, field_text(gap, "text"),
                 field_text(gap, "command"));
     }
 }
@@ -99,8 +91,9 @@ bool explain_write_verdict_paused(FILE *line, const struct findings *facts) {
         struct limit_subject subject = explain_subject_of(facts, explain_decisive_limit(facts));
         subject.counter = field_text(pause, "counter");
         (void)limit_command_write_end(line, &subject, SLOTSHARE_REFUSAL_PAUSED);
-        write_gap_of_other_mail(line, pause);
-        write_gap_of_member(line, pause);
+        write_gap(line, pause, GAP_RELAY, "some of its mail is NOT paused");
+        write_gap(line, pause, GAP_MEMBER, "it is NOT paused on all hosts");
+        write_gap(line, pause, GAP_MEMBER_NO_ANSWER, "it is PERHAPS not paused on all hosts");
         is_paused = true;
     }
 

@@ -126,14 +126,6 @@ static void add_gap_of_relay(const struct bridge_client *client, const json_t *w
     }
 }
 
-void relays_add_gap_of_member(const struct bridge_client *client, const json_t *way,
-                              const struct pause_target *target, json_t *gaps) {
-    const char *relay = field_text(way, "relay");
-    if (target->name.kind == PAUSE_TO && *relay != '\0' && !pause_target_covers(target, relay)) {
-        add_gap_of_relay(client, way, target, relay, gaps);
-    }
-}
-
 /* ---- the question to a mail server ---- */
 
 /* Return a new object whose keys are the domains whose routes stand for a pause's mail. Nothing
@@ -292,6 +284,7 @@ void relays_add_gaps(const struct bridge_client *client, slotshare *handle, json
     const json_t *relays =
         json_object_get(json_object_iter_value(json_object_iter(routes)), "relays");
     if (relays != NULL) {
+        (void)json_object_del(way, "relay_is_uncertain");
         (void)json_object_set_new(way, "relay",
                                   json_string(field_text(json_array_get(relays, 0), "name")));
     }
@@ -301,25 +294,63 @@ void relays_add_gaps(const struct bridge_client *client, slotshare *handle, json
 }
 
 /* A member names only the relay of all its mail. */
-static void add_gaps_of_member(const struct bridge_client *client, const json_t *member,
-                               const struct receiver_pauses *pauses) {
-    size_t i;
-    const json_t *way;
+static void judge_way_of_member(const struct bridge_client *client, const json_t *way,
+                                const struct receiver_pauses *pauses,
+                                const struct pause_target *target, json_t *gaps) {
+    const char *relay = field_text(way, "relay");
 
-    json_array_foreach(json_object_get(json_object_get(member, "pauses"), "ways"), i, way) {
-        const bool is_held = any_pause_holds(pauses, field_text(way, "relay"));
-        for (size_t k = 0; k < pauses->count && !is_held; k++) {
-            json_t *own = json_array();
-            relays_add_gap_of_member(client, way, &pauses->pause[k].target, own);
+    if (*relay != '\0' && !pause_target_covers(target, relay) && !any_pause_holds(pauses, relay)) {
+        add_gap_of_relay(client, way, target, relay, gaps);
+    } else if (field_is_true(way, "relay_is_uncertain") && !pauses->holds_all_mail &&
+               !holds_on_any_route(way, target)) {
+        answer_add_remark(gaps, GAP_NO_ANSWER, json_string("slotshare status"),
+                          "%s may send this mail through a relay that is known only on that host. "
+                          "There, this tells",
+                          field_text(way, "name"));
+    }
+}
 
-            const json_t *gap = json_array_get(own, 0);
-            if (gap != NULL) {
-                answer_add_remark(pauses->pause[k].gaps, GAP_MEMBER,
-                                  json_incref(json_object_get(gap, "command")), "On %s, %s",
-                                  field_text(member, "name"), field_text(gap, "text"));
-            }
-            json_decref(own);
+static void judge_member(const struct bridge_client *client, const json_t *ways,
+                         const struct receiver_pauses *pauses, const struct pause_target *target,
+                         json_t *gaps) {
+    for (size_t i = 0; i < json_array_size(ways); i++) {
+        judge_way_of_member(client, json_array_get(ways, i), pauses, target, gaps);
+    }
+}
+
+void relays_add_gaps_of_member(const struct bridge_client *client, slotshare *handle,
+                               const json_t *ways, const struct pause_target *target,
+                               json_t *gaps) {
+    struct receiver_pauses pauses = {.pause = NULL};
+    if (target->name.kind != PAUSE_TO) {
+        return;
+    }
+
+    if (handle != NULL) {
+        read_pauses(handle, &pauses);
+    }
+    judge_member(client, ways, &pauses, target, gaps);
+    free_pauses(&pauses);
+}
+
+/* Give each pause the gaps of a member, with that member's name. */
+static void name_gaps_of_member(const struct bridge_client *client, const json_t *member,
+                                const struct receiver_pauses *pauses) {
+    const json_t *ways = json_object_get(json_object_get(member, "pauses"), "ways");
+
+    for (size_t i = 0; i < pauses->count; i++) {
+        json_t *gaps = json_array();
+        size_t k;
+        const json_t *gap;
+
+        judge_member(client, ways, pauses, &pauses->pause[i].target, gaps);
+        json_array_foreach(gaps, k, gap) {
+            const bool is_certain = field_equals(gap, "cause", GAP_RELAY);
+            answer_add_remark(pauses->pause[i].gaps, is_certain ? GAP_MEMBER : GAP_MEMBER_NO_ANSWER,
+                              json_incref(json_object_get(gap, "command")), "On %s, %s",
+                              field_text(member, "name"), field_text(gap, "text"));
         }
+        json_decref(gaps);
     }
 }
 
@@ -330,7 +361,7 @@ static void add_gaps_of_members(const struct bridge_client *client,
     const json_t *member;
 
     json_array_foreach(json_object_get(reply, "members"), i, member) {
-        add_gaps_of_member(client, member, pauses);
+        name_gaps_of_member(client, member, pauses);
     }
     json_decref(reply);
 }

@@ -20,9 +20,10 @@ void relays_set_gaps_of_pauses(const struct bridge_client *client, json_t *pause
 /** Print the pauses that the segment has now, with their gaps. */
 void relays_print_pauses(const struct bridge_client *client, FILE *out);
 
-/** Append the gap that the "relay" in another member's way of sending causes, if any. */
-void relays_add_gap_of_member(const struct bridge_client *client, const json_t *way,
-                              const struct pause_target *target, json_t *gaps);
+/** Append the gaps that the relays in another member's ways of sending cause.
+ * @param handle  of this host's segment; can be NULL */
+void relays_add_gaps_of_member(const struct bridge_client *client, slotshare *handle,
+                               const json_t *ways, const struct pause_target *target, json_t *gaps);
 
 /** Return whether the DNS shows that a name is a domain, and so probably no MX host. */
 bool relays_name_is_domain(const char *name);

@@ -12,14 +12,14 @@ import postfix_routes
 import shared_accounts
 from postfix_routes import words
 from postfix_senders import Setup
+from routes import Route, hops_of
 
 DOMAINS_MAX = 20  # each takes a lookup, and most have the same next hop
 UNKNOWN = "NEXT-HOP"
 
 
 def host_of(next_hop: str) -> str:
-    found = re.match(r"\[(?:ipv6:)?([^]]*)]|[^:,\s]*", next_hop.lower())
-    return (found[1] or found[0]) if found else ""
+    return Route(hops_of(next_hop)).relay
 
 
 def smtp_host(setup: Setup, route: str, default: str) -> str:

@@ -12,10 +12,12 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <strings.h>
 #include <sys/stat.h>
 #include <time.h>
 
 #include "base/macros.h"
+#include "conf/base/next_hop.h"
 #include "shm/monitor/mail/receiver_health.h"
 #include "shm/system/smtp_ports.h"
 #include "tools/adapters/lib/key_value.h"
@@ -454,19 +456,14 @@ const struct service *settings_find_service(const char *name) {
 }
 
 bool settings_name_is_relayhost(const char *name) {
-    static const char separators[] = "[]:, \t";
-    if (*name == '\0') {
-        return false;
+    for (const char *list = settings->relays; *list != '\0'; list = next_hop_skip(list)) {
+        const struct next_hop hop = next_hop_split(list);
+        if (hop.length > 0 && hop.length == strlen(name) &&
+            strncasecmp(hop.name, name, hop.length) == 0) {
+            return true;
+        }
     }
-
-    const char *match = strcasestr(settings->relays, name);
-    if (match == NULL) {
-        return false;
-    }
-
-    /* strchr() also finds the NUL, so the end of the list ends a word. */
-    const bool begins_word = match == settings->relays || strchr(separators, match[-1]) != NULL;
-    return begins_word && strchr(separators, match[strlen(name)]) != NULL;
+    return false;
 }
 
 bool settings_transport_is_deferred(const char *service) {
