@@ -71,7 +71,8 @@ class Forgotten(Case):
                                            ("a.example::587", "a.example", None), ("a.example/MX", "a.example", None),
                                            ("[2001:db8::1]:25\n  # why\nother = 1\n  2", "2001:db8::1", None), ("", None, None),
                                            ("$mydomain", None, True), ("[mail.$mydomain]", None, True), ("\n  [a.example]", None, True),
-                                           ("[a.example], [b.example]", "a.example", True), ("a.example::587:b.example", "a.example", True)):
+                                           ("[a.example], [b.example]", "a.example", True),
+                                           ("a.example::587:b.example", "a.example", True)):
             with self.subTest(value):
                 config.write_text(f"DCconfig_smarthost=1\nDCsmarthost = {value}\n")
                 way = json.loads(self.call(SLOTSHARE, "pause", "--all-mail", "--json")[1])["hosts"][0]["ways"][-1]

@@ -103,7 +103,8 @@ class Postfix(RoutesCase):
 
     def test_which_patterns_leave_a_doubt(self):
         relay = "smtp:[own.example]"
-        doubtful = (f"/^vip@/ {relay}", f"/^vip/ {relay}", f"|^(a\\|b)-.*@FAR\\.|i {relay}", f"/^(ann@near\\.example|bob@far\\.example)$/ {relay}",
+        doubtful = (f"/^vip@/ {relay}", f"/^vip/ {relay}", f"|^(a\\|b)-.*@FAR\\.|i {relay}",
+                    f"/^(ann@near\\.example|bob@far\\.example)$/ {relay}",
                     f"if /^vip@/\n/far/\n# why\n  {relay}\nendif", f"if /@near/\nendif\n/^vip@/ {relay}", f"!/^[a-m].*@/ {relay}",
                     f"/^vip@[[:alpha:]]+\\.example/ {relay}", "/^vip@(.*)/ smtp:[mail.$1]", "/^vip@/ slow:mailhub")
         harmless = (f"/^vip@near\\.example$/ {relay}", f"/^(ann@near\\.example|bob@near\\.example)$/ {relay}", f"# /^vip@/ {relay}",
