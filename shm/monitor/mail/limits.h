@@ -99,9 +99,14 @@ static inline bool bound_counts_messages(const struct bound *bound) {
     return bound->unit == SLOTSHARE_UNIT_MESSAGES || bound->unit == SLOTSHARE_UNIT_RECIPIENTS;
 }
 
+static inline bool bound_has_long_window(const struct bound *bound) {
+    enum { SHORT_WINDOW_MAX_MS = 60000 };
+    return bound->window_ms > SHORT_WINDOW_MAX_MS;
+}
+
 /** Does it count only what a receiver accepts? See SLOTSHARE_COUNT_ACCEPTED. */
 static inline bool bound_counts_accepted(const struct bound *bound) {
-    return bound_counts_messages(bound) && bound->window_ms > 60000;
+    return bound_counts_messages(bound) && bound_has_long_window(bound);
 }
 
 static inline bool bound_is_by_sender(const struct bound *bound) {
@@ -115,7 +120,7 @@ static inline bool bound_is_pace(const struct bound *bound) {
 
 /** Is it a written rate whose window is longer than a minute? */
 static inline bool bound_is_quota(const struct bound *bound) {
-    return bound->window_ms > 60000 && !bound_is_pace(bound);
+    return bound_has_long_window(bound) && !bound_is_pace(bound);
 }
 
 /** Would the message fit, but for the claim of a larger one? A call of the thread that has made the
