@@ -9,8 +9,10 @@
  *
  * There can be far more counters than series. So each series has a *score*, which says how much
  * mail its limit has delayed and admitted. When the table is full, a busier counter replaces the
- * series with the lowest one. The running totals of all counters are remembered too, to notice
- * when one without a series becomes active.
+ * series with the lowest one.
+ *
+ * The previous totals are remembered by the counter's place in the segment, and not in its series.
+ * So they are known of a counter without a series, and of a quota whose name has changed.
  *
  * A limit on senders has a counter for each of them, whose name can be a login. These are added up
  * in one series, the *total*, whose sender is "*".
@@ -233,62 +235,56 @@ static uint32_t hash_counter_name(const char *name) {
     return hash;
 }
 
-/* ---- adding a counter to a sample ----
- *
- * series->takes and ->refusals are the *baseline*: the part of the counter's totals that is not to
- * be added to an hour any more.
- *
- *     the series is                  its baseline becomes
- *     added                          the totals at the previous sample: begin_baseline()
- *     restored from text             the stored one, with INDEX_UNKNOWN
- *     sampled with another index     0, because that is a new counter
- *     sampled, after that            the present totals
- */
+/* ---- what a counter has done since the previous sample ---- */
 
-/* Let a new series count what has happened since the previous sample. If there was none, the totals
- * may cover a long time, so nothing of them counts. */
-static void begin_baseline(const struct history *history, struct series *series,
-                           const struct slotshare_counter_stat *stat, const struct seen *current,
-                           const struct seen *previous) {
-    const uint32_t new_takes = history->step_s != 0 ? current->takes - previous->takes : 0;
-    series->takes = stat->takes - new_takes;
-
-    const uint32_t new_refusals = history->step_s != 0 ? current->refusals - previous->refusals : 0;
-    series->refusals = stat->refusals - new_refusals;
-}
-
-static uint32_t increase_over_baseline(uint64_t total, uint64_t baseline) {
-    /* A lower total comes from a new segment, which counts from 0. */
-    return (uint32_t)(total >= baseline ? total - baseline : total);
-}
-
-/* The totals of a counter at this sample, and at the previous one. */
-struct sighting {
-    struct seen current, previous;
-};
-
-static struct sighting note_sighting(struct history *history,
-                                     const struct slotshare_counter_stat *stat) {
-    struct seen *seen = &history->seen[stat->index % SEEN_ENTRIES];
-    struct sighting sighting = {.current = {.name_hash = hash_counter_name(stat->name),
-                                            .takes = (uint32_t)stat->takes,
-                                            .refusals = (uint32_t)stat->refusals}};
-
-    if (seen->name_hash == sighting.current.name_hash && seen->takes <= sighting.current.takes &&
-        seen->refusals <= sighting.current.refusals) {
-        sighting.previous = *seen;
+/* Return the entry of history.seen for a counter; NULL: out of memory. */
+static struct seen *find_seen(struct history *history, uint32_t index) {
+    if (index < history->seen_count) {
+        return &history->seen[index];
     }
-    /* The stand-in for another node's counter has no totals, and no index of its own. */
-    if (stat->takes != 0 || stat->refusals != 0) {
-        *seen = sighting.current;
+
+    const size_t count = 2 * ((size_t)index + 1);
+    struct seen *seen = reallocarray(history->seen, count, sizeof *seen);
+    if (seen == NULL) {
+        return NULL;
     }
-    return sighting;
+    memset(seen + history->seen_count, 0, (count - history->seen_count) * sizeof *seen);
+    history->seen = seen;
+    history->seen_count = count;
+    return &seen[index];
 }
 
-static bool is_active(const struct slotshare_counter_stat *stat, const struct sighting *sighting) {
-    return sighting->current.takes != sighting->previous.takes ||
-           sighting->current.refusals != sighting->previous.refusals ||
-           counter_is_full(stat, /* refused = */ 0);
+/* Return the totals that are in the hours already. */
+static struct totals previous_totals(const struct history *history, const char *name,
+                                     const struct seen *before, const struct seen *now) {
+    if (history->samples == 1) {
+        /* Without a stored series, the totals may cover a long time, so nothing of them counts. */
+        const struct series *stored = history_find_series(history, name);
+        return stored != NULL ? stored->totals : now->totals;
+    }
+    return before->name_hash == now->name_hash ? before->totals : (struct totals){0};
+}
+
+static struct totals increase_of_totals(struct totals previous, struct totals present) {
+    /* A lower total comes from a new counter or a new segment, which counts from 0. */
+    if (present.takes < previous.takes || present.refusals < previous.refusals) {
+        return present;
+    }
+    return (struct totals){.takes = present.takes - previous.takes,
+                           .refusals = present.refusals - previous.refusals};
+}
+
+/* ---- adding that to a sample ---- */
+
+static bool is_active(const struct slotshare_counter_stat *stat, struct totals increase) {
+    return increase.takes > 0 || increase.refusals > 0 || counter_is_full(stat, /* refused = */ 0);
+}
+
+/* A limit that was used before the first sample is listed, although that mail is in no hour. */
+static bool needs_series(const struct history *history, const struct slotshare_counter_stat *stat,
+                         struct totals increase) {
+    const bool was_used = stat->takes > 0 || stat->refusals > 0;
+    return is_active(stat, increase) || (history->samples == 1 && was_used);
 }
 
 /* Begin a series of this name for an active counter. @return NULL: the table is full */
@@ -316,8 +312,9 @@ static struct series *add_series(struct history *history, const char *name,
 /* Add what has happened at a counter since the last sample to the present hour, and to the score.
  */
 static void add_to_hour(struct history *history, struct series *series,
-                        const struct slotshare_counter_stat *stat, uint32_t sent,
-                        uint32_t refused) {
+                        const struct slotshare_counter_stat *stat, struct totals increase) {
+    const uint32_t sent = (uint32_t)increase.takes;
+    const uint32_t refused = (uint32_t)increase.refusals;
     struct hour *hour = &series->hour[present_hour(history) % HISTORY_HOURS];
     const int64_t wait_ms = MIN(stat->longest_wait_ms, UINT32_MAX);
     hour->sent += sent;
@@ -341,7 +338,7 @@ static void add_to_hour(struct history *history, struct series *series,
         forget_victim(history);
     }
 
-    if (stat->limit >= 0 && (sent > 0 || refused > 0 || counter_is_full(stat, /* refused = */ 0))) {
+    if (stat->limit >= 0 && is_active(stat, increase)) {
         series->used_hour = present_hour(history);
     }
 }
@@ -357,11 +354,10 @@ static void name_total(const char *counter, char out[SLOTSHARE_COUNTER_MAX + 1])
                    limit, suffix);
 }
 
-/* A total needs no baseline, because it gets the increase of each counter. */
 static void add_to_total(struct history *history, const struct slotshare_counter_stat *stat,
-                         const struct sighting *sighting) {
+                         struct totals increase) {
     char name[SLOTSHARE_COUNTER_MAX + 1];
-    if (stat->limit < 0 || !is_active(stat, sighting)) {
+    if (stat->limit < 0 || !needs_series(history, stat, increase)) {
         return;
     }
 
@@ -375,58 +371,58 @@ static void add_to_total(struct history *history, const struct slotshare_counter
     }
 
     total->is_total = true;
-
-    uint32_t sent = 0;
-    uint32_t refused = 0;
-    if (history->step_s != 0) { /* as in begin_baseline() */
-        sent = increase_over_baseline(sighting->current.takes, sighting->previous.takes);
-        refused = increase_over_baseline(sighting->current.refusals, sighting->previous.refusals);
-    }
-    add_to_hour(history, total, stat, sent, refused);
+    add_to_hour(history, total, stat, increase);
 }
 
-/* Add one counter to the present sample. The steps depend on their order: first the series and its
- * baseline are settled, then the increase goes to the hour and the score, and only then do the new
- * totals become the baseline. */
-void history_add(struct history *history, const struct slotshare_counter_stat *stat) {
-    const struct sighting sighting = note_sighting(history, stat);
-
+/* @return the counter's own series; NULL: it has none */
+static struct series *add_increase(struct history *history,
+                                   const struct slotshare_counter_stat *stat,
+                                   struct totals increase) {
     if (counter_is_of_sender(stat->name)) {
-        add_to_total(history, stat, &sighting);
+        add_to_total(history, stat, increase);
         if (!history->storage.records_senders) {
-            return;
+            return NULL;
         }
     }
 
     struct series *series = history_find_series(history, stat->name);
+    if (series == NULL && needs_series(history, stat, increase)) {
+        series = add_series(history, stat->name, stat);
+    }
     if (series == NULL) {
-        series = is_active(stat, &sighting) ? add_series(history, stat->name, stat) : NULL;
-        if (series == NULL) {
-            return;
-        }
-        begin_baseline(history, series, stat, &sighting.current, &sighting.previous);
+        return NULL;
     }
 
-    /* A wait under the former name of a quota adds a stand-in after the counter itself. */
-    if (series->last_sample == history->samples) {
-        return;
-    }
-    series->last_sample = history->samples;
-
-    /* A counter with another index was evicted from the segment, and counts from 0 again. */
-    if (series->encoded_index != INDEX_UNKNOWN &&
-        series->encoded_index != ENCODE_INDEX(stat->index)) {
-        series->takes = series->refusals = 0;
-    }
-    series->encoded_index = ENCODE_INDEX(stat->index);
-
-    add_to_hour(history, series, stat, increase_over_baseline(stat->takes, series->takes),
-                increase_over_baseline(stat->refusals, series->refusals));
-    series->takes = stat->takes;
-    series->refusals = stat->refusals;
+    add_to_hour(history, series, stat, increase);
 
     /* A counter that has lost its limit keeps the last one in its history. */
     if (stat->limit >= 0) {
         series->limit = stat->limit;
     }
+    return series;
+}
+
+void history_add(struct history *history, const struct slotshare_counter_stat *stat) {
+    const struct seen now = {.name_hash = hash_counter_name(stat->name),
+                             .totals = {.takes = stat->takes, .refusals = stat->refusals}};
+    struct seen *seen = find_seen(history, stat->index);
+    if (seen == NULL) {
+        return;
+    }
+
+    const struct totals previous = previous_totals(history, stat->name, seen, &now);
+    *seen = now;
+
+    struct series *series = add_increase(history, stat, increase_of_totals(previous, now.totals));
+    if (series != NULL) {
+        series->totals = now.totals;
+    }
+}
+
+void history_add_wait(struct history *history, const char *counter, int limit, int64_t longest_ms) {
+    struct slotshare_counter_stat stat = {
+        .limit = limit, .waiting = 1, .longest_wait_ms = longest_ms};
+
+    (void)snprintf(stat.name, sizeof stat.name, "%s", counter);
+    (void)add_increase(history, &stat, (struct totals){0});
 }

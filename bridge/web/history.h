@@ -55,7 +55,9 @@ void history_store(struct history *history);
  */
 json_t *history_json(struct history *history, unsigned hours, const char *counter);
 
-/* For tests, with a clock of their own. They free() the history. */
+/* For history_sample.c, and for tests with a clock of their own. */
+
+void history_close(struct history *history);
 
 /** Write the hours of all limits. @return free() it; NULL: out of memory */
 char *history_serialize(struct history *history);
@@ -63,3 +65,6 @@ char *history_serialize(struct history *history);
 /** Begin a sample. Then call history_add() for each counter. */
 void history_begin_sample(struct history *history, uint64_t now_s);
 void history_add(struct history *history, const struct slotshare_counter_stat *stat);
+
+/** Add that mail waits on another node, for a limit that has no counter in this segment. */
+void history_add_wait(struct history *history, const char *counter, int limit, int64_t longest_ms);

@@ -45,21 +45,6 @@ void history_sample_counter(struct history *history, const struct slotshare_coun
     history_add(history, stat);
 }
 
-/* Add a wait for a limit that has no counter in this segment. history_add() finds the history of a
- * limit, its *series*, by name, so a stand-in for the counter serves:
- *
- * - Because mail waits, the limit counts as full since the last sample.
- * - Its totals of 0 add no connections. They become the baseline of the series, from which the
- *   counter will count if it appears here later. */
-static void add_remote_wait(struct history *history, const struct cluster_wait *wait,
-                            const struct slotshare_explanation *found) {
-    struct slotshare_counter_stat stat = {
-        .limit = found->counter[0].limit, .waiting = 1, .longest_wait_ms = wait->longest_ms};
-
-    memcpy(stat.name, found->counter[0].counter, sizeof stat.name);
-    history_add(history, &stat);
-}
-
 /* Add the waits that are still in the list, whose counters only other nodes have.
  * @param found  space for the limit of one counter */
 static void add_remaining_waits(struct history *history, slotshare *segment,
@@ -67,7 +52,8 @@ static void add_remaining_waits(struct history *history, slotshare *segment,
     for (size_t i = 0; i < history->waits; i++) {
         const struct cluster_wait *wait = &history->wait[i];
         if (slotshare_explain_counter(segment, wait->counter, found) == SLOTSHARE_OK) {
-            add_remote_wait(history, wait, found);
+            history_add_wait(history, found->counter[0].counter, found->counter[0].limit,
+                             wait->longest_ms);
         }
     }
 }

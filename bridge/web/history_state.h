@@ -2,7 +2,7 @@
 #pragma once
 /**
  * The state of the history of limits, which history.c, history_text.c and history_json.c share. A
- * *series* is the history of one counter. history.c explains samples, scores and baselines.
+ * *series* is the history of one counter. history.c explains samples and scores.
  */
 #include <pthread.h>
 #include <stdbool.h>
@@ -12,14 +12,11 @@
 #include "base/time_units.h"
 #include "bridge/web/history.h"
 
-enum { SEEN_ENTRIES = 1 << 20 }; /* of history.seen */
+enum { NEVER_USED = 0 }; /* in series.used_hour: before any real hour */
 
-/* A series stores the index of its counter in the segment with 1 added, so that 0 means unknown. */
-#define ENCODE_INDEX(index) ((index) + 1)
-
-enum {
-    INDEX_UNKNOWN = 0, /* in series.encoded_index */
-    NEVER_USED = 0,    /* in series.used_hour: before any real hour */
+/* The running totals of a counter, or their increase. */
+struct totals {
+    uint64_t takes, refusals;
 };
 
 /* What one limit did in one hour. */
@@ -32,17 +29,15 @@ struct hour {
 /* The history of one counter, or the total of a limit on senders. */
 struct series {
     char name[SLOTSHARE_COUNTER_MAX + 1];
-    int limit;                /* the counter's limit; negative: it never had one */
-    uint64_t takes, refusals; /* the baseline: the counter's totals that the hours include */
-    uint64_t used_hour;       /* when it was last used or full under a limit, or NEVER_USED */
-    uint64_t score;           /* retention_score() of the whole week */
-    uint64_t prior_score;     /* retention_score() of its counter's totals when it was added */
+    int limit;            /* the counter's limit; negative: it never had one */
+    struct totals totals; /* of its counter at the last sample, for a restart of the bridge */
+    uint64_t used_hour;   /* when it was last used or full under a limit, or NEVER_USED */
+    uint64_t score;       /* retention_score() of the whole week */
+    uint64_t prior_score; /* retention_score() of its counter's totals when it was added */
     uint64_t added_hour;
     bool is_total;        /* it has got the counter of a sender since the bridge has started */
-    uint32_t last_sample; /* the last sample that has had its counter */
     uint32_t full_sample; /* the last sample that has counted it as full */
     struct hour hour[HISTORY_HOURS]; /* by the number of the hour % HISTORY_HOURS */
-    uint32_t encoded_index;          /* ENCODE_INDEX() of its counter, or INDEX_UNKNOWN */
 };
 
 struct history {
@@ -67,10 +62,12 @@ struct history {
     struct series *series[HISTORY_COUNTERS]; /* sorted by name; they point into `pool` */
     struct series pool[HISTORY_COUNTERS];    /* the system provides only the memory that is used */
 
-    /* The totals of all counters at the last sample, by their index % SEEN_ENTRIES. */
+    /* The totals of all counters at the last sample, by their index in the segment. */
     struct seen {
-        uint32_t name_hash, takes, refusals;
-    } seen[SEEN_ENTRIES];
+        uint32_t name_hash;
+        struct totals totals;
+    } * seen;
+    size_t seen_count;
 };
 
 static inline uint64_t present_hour(const struct history *history) {

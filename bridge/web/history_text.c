@@ -33,8 +33,8 @@ enum { SERIES_LIMIT, SERIES_TAKES, SERIES_REFUSALS, SERIES_USED_HOUR, SERIES_NUM
 enum { HOUR_PLACE, HOUR_SENT, HOUR_REFUSED, HOUR_LONGEST_WAIT, HOUR_FULL, HOUR_NUMBERS };
 
 static void write_series(FILE *out, const struct series *series) {
-    fprintf(out, SERIES_FORMAT, series->limit, series->takes, series->refusals, series->used_hour,
-            series->name);
+    fprintf(out, SERIES_FORMAT, series->limit, series->totals.takes, series->totals.refusals,
+            series->used_hour, series->name);
 
     for (unsigned i = 0; i < HISTORY_HOURS; i++) {
         const struct hour *hour = &series->hour[i];
@@ -130,8 +130,8 @@ static void restore_from_text(struct history *history, const char *text) {
                 allocate_stored_series(history, number[SERIES_LIMIT], /* has_name = */ rest < end);
             if (series != NULL) {
                 *series = (struct series){.limit = (int)number[SERIES_LIMIT],
-                                          .takes = number[SERIES_TAKES],
-                                          .refusals = number[SERIES_REFUSALS],
+                                          .totals.takes = number[SERIES_TAKES],
+                                          .totals.refusals = number[SERIES_REFUSALS],
                                           .used_hour = number[SERIES_USED_HOUR]};
                 restore_name(series, rest, end);
             }
@@ -173,4 +173,9 @@ struct history *history_open(struct history_storage storage) {
     history->storage = storage;
     restore_from_text(history, storage.text != NULL ? storage.text : "");
     return history;
+}
+
+void history_close(struct history *history) {
+    free(history->seen);
+    free(history);
 }

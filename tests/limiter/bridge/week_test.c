@@ -11,11 +11,25 @@
 
 enum { HOUR = 3600, BEGIN = 480000 * HOUR + 1800 };
 
+/* Each name has its own place in the segment, apart from those that tests choose themselves. */
+static uint32_t index_of(const char *name) {
+    enum { FIRST = 10000, NAMES = 3 * HISTORY_COUNTERS, NAME_BYTES = 64 };
+    static char names[NAMES][NAME_BYTES];
+    uint32_t i = 0;
+
+    while (*names[i] != '\0' && strcmp(names[i], name) != 0) {
+        i++;
+    }
+    (void)snprintf(names[i], NAME_BYTES, "%s", name);
+    return FIRST + i;
+}
+
 static void add(struct history *history, const char *name, uint64_t takes, uint64_t refusals,
                 int in_use) {
     struct slotshare_counter_stat stat = {.limit = 5,
                                           .share = 5,
                                           .cluster_in_use = in_use,
+                                          .index = index_of(name),
                                           .takes = takes,
                                           .refusals = refusals,
                                           .longest_wait_ms = refusals > 0 ? 700 : -1};
@@ -52,25 +66,42 @@ static void full_below_the_limit(void **state) {
         history_add(history, &stat);
     }
     expect(history, 24, "daily", 0, 12, 60);
-    free(history);
+    history_close(history);
+}
+
+/* The quota is renamed, and then gets its first name again. Its counter stays the same. */
+static void rename_and_return(const char *first, const char *second, const char *shown) {
+    const struct {
+        const char *name;
+        uint64_t takes, refusals;
+    } samples[] = {{first, 0, 0}, {first, 44, 2}, {second, 52, 3}, {first, 55, 3}};
+    struct history *history = history_open((struct history_storage){0});
+
+    for (uint64_t i = 0; i < sizeof samples / sizeof *samples; i++) {
+        struct slotshare_counter_stat stat = {
+            .limit = 99, .share = 99, .takes = samples[i].takes, .refusals = samples[i].refusals};
+        (void)snprintf(stat.name, sizeof stat.name, "%s", samples[i].name);
+        history_begin_sample(history, BEGIN + 5 * i);
+        history_add(history, &stat);
+    }
+
+    expect(history, 24, shown, 44 + 3, 2, 0);
+    json_t *found = history_json(history, 24, NULL);
+    const json_t *renamed = json_array_get(json_object_get(found, "counters"), 1);
+    assert_int_equal(json_integer_value(json_object_get(renamed, "sent")), 8);
+    json_decref(found);
+    history_close(history);
 }
 
 static void renamed_quota_counts_once(void **state) {
-    struct history *history = history_open((struct history_storage){0});
     (void)state;
-    for (uint64_t i = 0; i < 2; i++) {
-        history_begin_sample(history, BEGIN + 5 * i);
-        add(history, "limit:each,sender:bob,messages", 44 * i, 0, 0);
-    }
-    history_begin_sample(history, BEGIN + 10);
-    add(history, "limit:basic,sender:bob,messages", 52, 1, 0);
-
-    expect(history, 24, "limit:basic,sender:*,messages", 8, 1, 0);
-    free(history);
+    rename_and_return("limit:each,sender:bob,messages", "limit:basic,sender:bob,messages",
+                      "limit:each,sender:*,messages");
+    rename_and_return("limit:a,messages", "limit:b,messages", "limit:a,messages");
 }
 
-/* A wait under the former name of a quota finds no counter, and adds a stand-in for the new one. */
-static void stand_in_keeps_the_baseline(void **state) {
+/* A wait under the former name of a quota finds no counter, and is added to the new one. */
+static void wait_keeps_the_totals(void **state) {
     struct slotshare_counter_stat stat = {.name = "limit:a,messages", .limit = 5, .index = 7};
     struct history *history = history_open((struct history_storage){0});
     (void)state;
@@ -78,11 +109,18 @@ static void stand_in_keeps_the_baseline(void **state) {
         history_begin_sample(history, BEGIN + 5 * i);
         stat.takes = 8 + i;
         history_add(history, &stat);
-        add(history, stat.name, 0, 0, 0);
+        history_add_wait(history, stat.name, stat.limit, 700);
     }
+    expect(history, 24, stat.name, 2, 0, 10);
 
-    expect(history, 24, stat.name, 2, 0, 0);
-    free(history);
+    char *text = history_serialize(history);
+    history_close(history);
+    history = history_open((struct history_storage){.text = text});
+    history_begin_sample(history, BEGIN + 20);
+    history_add(history, &stat);
+    expect(history, 24, stat.name, 2, 0, 10);
+    free(text);
+    history_close(history);
 }
 
 static void evicted_counter_begins_again(void **state) {
@@ -96,14 +134,14 @@ static void evicted_counter_begins_again(void **state) {
         history_add(history, &stat);
     }
     expect(history, 24, "rare", 2, 0, 0);
-    free(history);
+    history_close(history);
 }
 
 static void sums(void **state) {
     (void)state;
     struct history *history = history_open((struct history_storage){0});
     history_begin_sample(history, BEGIN);
-    add(history, "old", 1000, 10, 5); /* from before the bridge has started */
+    add(history, "old", 1000, 10, 1); /* from before the bridge has started */
     expect(history, 24, "old", 0, 0, 0);
     history_begin_sample(history, BEGIN + 5);
     add(history, "old", 1004, 12, 5);
@@ -133,7 +171,7 @@ static void sums(void **state) {
     history_begin_sample(history, BEGIN + (uint64_t)HISTORY_HOURS * HOUR * 3);
     add(history, "old", 12, 0, 0);
     expect(history, HISTORY_HOURS, "old", 1, 0, 0);
-    free(history);
+    history_close(history);
 }
 
 /* Of too many limits, one that is used replaces one that is not. */
@@ -151,11 +189,11 @@ static void bounded(void **state) {
     add(history, "later", 1, 0, 0);
     history_begin_sample(history, BEGIN + HOUR + 5);
     add(history, "later", 2, 1, 0);
-    expect(history, 24, "later", 1, 1, 0);
+    expect(history, 24, "later", 2, 1, 0);
     json_t *found = history_json(history, 24, "");
     assert_int_equal(json_array_size(json_object_get(found, "counters")), HISTORY_COUNTERS);
     json_decref(found);
-    free(history);
+    history_close(history);
 }
 
 /* Thousands of hosts had one connection each. They replace no busy limit when the hour ends, and a
@@ -177,7 +215,7 @@ static void keeps_the_busiest(void **state) {
     history_begin_sample(history, BEGIN + 1815);
     add(history, "later", 7, 900, 0);
     expect(history, 24, "later", 7, 900, 0);
-    free(history);
+    history_close(history);
 }
 
 /* Only the hours of limits are shown. */
@@ -192,7 +230,7 @@ static void without_limit(void **state) {
     json_t *found = history_json(history, 24, "free");
     assert_int_equal(json_array_size(json_object_get(found, "counters")), 0);
     json_decref(found);
-    free(history);
+    history_close(history);
 }
 
 /* A host starts with a clock that is a year ahead, until NTP sets it. */
@@ -211,7 +249,7 @@ static void clock_set_back(void **state) {
     json_t *found = history_json(history, 24, NULL);
     assert_int_equal(json_integer_value(json_object_get(found, "since")), BEGIN);
     json_decref(found);
-    free(history);
+    history_close(history);
 }
 
 /* The bridge ends for five minutes, while the limit stays full, and then for eight days. */
@@ -224,7 +262,7 @@ static void kept_over_a_restart(void **state) {
         add(history, "1.example", i, 0, 1);
     }
     char *text = history_serialize(history);
-    free(history);
+    history_close(history);
     for (uint64_t days = 0; days <= 8; days += 8) {
         history = history_open((struct history_storage){.text = text});
         char *again = history_serialize(history);
@@ -234,7 +272,7 @@ static void kept_over_a_restart(void **state) {
         add(history, "mx", 23, 3, 5);
         expect(history, HISTORY_HOURS, "mx", days == 0 ? 23 : 3, days == 0 ? 3 : 1,
                days == 0 ? 10 : 0);
-        free(history);
+        history_close(history);
     }
     free(text);
 }
@@ -261,17 +299,17 @@ static void senders_have_one_total(void **state) {
                 (void)snprintf(stat.name, sizeof stat.name, "%s", names[k]);
                 history_add(history, &stat);
             }
-            add(history, "stand-in", 0, 0, 0);
+            history_add_wait(history, "elsewhere", 5, 700);
         }
 
         char *text = history_serialize(history);
-        free(history);
+        history_close(history);
         assert_int_equal(strstr(text, "secret") != NULL, records);
         assert_non_null(strstr(text, " limit:pause:from:*,sender:*,node\n"));
 
         history = history_open((struct history_storage){.text = text});
         expect(history, 24, "limit:each,sender:*,recipients", 24, 72, 60);
-        free(history);
+        history_close(history);
         free(text);
     }
 }
@@ -279,7 +317,7 @@ static void senders_have_one_total(void **state) {
 int main(void) {
     const struct CMUnitTest tests[] = {cmocka_unit_test(sums),
                                        cmocka_unit_test(renamed_quota_counts_once),
-                                       cmocka_unit_test(stand_in_keeps_the_baseline),
+                                       cmocka_unit_test(wait_keeps_the_totals),
                                        cmocka_unit_test(evicted_counter_begins_again),
                                        cmocka_unit_test(full_below_the_limit),
                                        cmocka_unit_test(senders_have_one_total),
