@@ -17,6 +17,7 @@
 #include "conf/base/parser.h"
 #include "conf/base/value.h"
 #include "conf/cluster/digest.h"
+#include "conf/overrides/pause.h"
 #include "conf/quota/successors.h"
 #include "conf/time/hours.h"
 
@@ -222,12 +223,17 @@ static void describe_renamed_quota(struct differences *list, const struct conf_l
     }
 }
 
+/* The limit of a pause is in no file, and one side can still have it when the pause has ended. */
 static void compare_limits(struct differences *list, const struct quota_pairs *pairs) {
     const struct conf *old = pairs->current;
     const struct conf *now = pairs->next;
 
     for (const struct conf_limit *before = old->limit; before < old->limit + old->limits;
          before++) {
+        if (conf_limit_is_pause(before)) {
+            continue;
+        }
+
         const struct conf_limit *after = quota_pairs_after(pairs, before);
         if (after == NULL) {
             describe_removed_limit(list, before);
@@ -240,7 +246,8 @@ static void compare_limits(struct differences *list, const struct quota_pairs *p
     }
 
     for (const struct conf_limit *after = now->limit; after < now->limit + now->limits; after++) {
-        if (quota_pairs_before(pairs, after) == NULL && !count_if_hidden(list)) {
+        if (!conf_limit_is_pause(after) && quota_pairs_before(pairs, after) == NULL &&
+            !count_if_hidden(list)) {
             describe_added_limit(list, after);
         }
     }
