@@ -6,6 +6,7 @@
  *     limit:each,sender:bob,recipients   [limit "each"] for recipients of sender bob
  *     binding:ip1,domain:yahoo.com       domain yahoo.com from ip1
  *     global,messages                    [global] for messages
+ *     limit:pause:from:bob,sender:bob    the pause --from bob
  *
  * Commands and JSON keep the counter's own name, because only that can be read back.
  */
@@ -17,3 +18,6 @@ struct limit_title {
 
 /** A name that is no counter's, such as the header of a section, is its own title. */
 struct limit_title limit_title(const char *counter);
+
+/** The same with another spelling of the counter's sender. NULL: that of the counter */
+struct limit_title limit_title_with_sender(const char *counter, const char *sender);

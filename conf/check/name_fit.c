@@ -2,9 +2,11 @@
 /* Match a typed name against what exists: see name_fit.h. */
 #include "conf/check/name_fit.h"
 
+#include <ctype.h>
 #include <string.h>
 #include <strings.h>
 
+#include "conf/base/address_name.h"
 #include "conf/base/local_user.h"
 #include "conf/base/parser.h"
 
@@ -33,6 +35,38 @@ bool typed_name_means_sender(const struct typed_name *typed, const char *sender)
         }
     }
     return *sender != '\0' && strcmp(typed->number, sender) == 0;
+}
+
+static bool has_control_character(const char *text) {
+    while (*text != '\0' && !iscntrl((unsigned char)*text)) {
+        text++;
+    }
+    return *text != '\0';
+}
+
+/* Return whether a text is what `sender` was before it lost its letters. */
+static bool is_original_of(const char *text, const char *sender) {
+    char name[SLOTSHARE_SENDER_MAX + 1];
+
+    return strcasecmp(text, sender) != 0 && !has_control_character(text) &&
+           name_normalize_listed_sender(text, name) > 0 && strcmp(name, sender) == 0;
+}
+
+struct spelled_sender typed_name_spell_sender(const struct typed_name *typed, const char *sender) {
+    const char *prefix = sender_is_address(sender) ? ENVELOPE_PREFIX : "";
+    struct spelled_sender out;
+
+    for (enum spelling spelling = 0; typed->senders > 0 && spelling < SPELLINGS; spelling++) {
+        char buffer[SPELLING_BYTES];
+        const int length = snprintf(out.text, sizeof out.text, "%s%s", prefix,
+                                    spelling_of_sender(typed->bare, spelling, buffer));
+        if (length < (int)sizeof out.text && is_original_of(out.text, sender)) {
+            return out;
+        }
+    }
+
+    memcpy(out.text, sender_forms(sender).counted, sizeof out.text);
+    return out;
 }
 
 static bool is_same_part(const char *part, const char *name) {

@@ -9,6 +9,15 @@ bool typed_name_means_section(const struct typed_name *typed, const char *part);
 /** @param sender  as the name of a counter has it */
 bool typed_name_means_sender(const struct typed_name *typed, const char *sender);
 
+struct spelled_sender {
+    char text[SLOTSHARE_SENDER_MAX + 1];
+};
+
+/** Return a sender for people to read: a local user as limits list it, and in place of a name that
+ * has lost its letters (sender_normalize()), the spelling of the typed name that leads to it.
+ * @param sender  normalized */
+struct spelled_sender typed_name_spell_sender(const struct typed_name *typed, const char *sender);
+
 /** Return whether a section names its receiver, or has a pattern for that. */
 bool typed_name_is_listed_receiver(const struct typed_name *typed);
 

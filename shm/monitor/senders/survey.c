@@ -9,6 +9,7 @@
 
 #include "conf/base/name.h"
 #include "conf/base/sender.h"
+#include "conf/base/spelling.h"
 #include "conf/check/senders.h"
 #include "conf/overrides/pause_name.h"
 #include "include/private/pauses.h"
@@ -49,7 +50,8 @@ const struct conf_limit *limit_of_counter(const struct conf *conf, const char *c
 }
 
 /* Return the listed sender under which a limit with a single counter is ranked; NULL: none matches
- * the query. A local user can be listed by number and by name, and people know the name. */
+ * the query. A local user can be listed by number and by name, and people know the name. Of the
+ * spellings of an international domain, only the A-label has all its letters. */
 static const char *find_listed_sender(const struct sender_survey *survey,
                                       const struct conf_limit *limit) {
     const char *found = NULL;
@@ -64,7 +66,7 @@ static const char *find_listed_sender(const struct sender_survey *survey,
             !sender_query_matches(&survey->ranking.query, listed->name)) {
             continue;
         }
-        if (sender_names_user(listed->name)) {
+        if (sender_names_user(listed->name) || spelling_is_international(listed->name)) {
             return listed->name;
         }
         if (found == NULL) {

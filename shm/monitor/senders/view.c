@@ -15,6 +15,7 @@
 #include "conf/base/local_user.h"
 #include "conf/base/name.h"
 #include "conf/base/parser.h"
+#include "conf/check/name_fit.h"
 #include "conf/check/typed_name.h"
 #include "shm/monitor/pauses.h"
 #include "shm/monitor/senders/limit.h"
@@ -79,8 +80,9 @@ static json_t *hosts_of_limits(const json_t *limits) {
     return hosts;
 }
 
-/* @param limits  takes ownership */
-static json_t *sender_json(const char *sender, json_t *limits) {
+/* @param spelled  the sender, for its title
+ * @param limits   takes ownership */
+static json_t *sender_json(const char *sender, const char *spelled, json_t *limits) {
     static const char *const kinds[] = {[SENDER_LOGIN] = "login",
                                         [SENDER_ADDRESS] = "address",
                                         [SENDER_USER] = "user",
@@ -91,7 +93,7 @@ static json_t *sender_json(const char *sender, json_t *limits) {
     return json_pack("{s:o, s:s, s:o, s:o, s:o}",
                      "sender", text_to_json_string(sender),
                      "kind", kinds[sender_kind_of(sender)],
-                     "title", text_to_json_string(sender_title(sender).text),
+                     "title", text_to_json_string(sender_title(spelled).text),
                      "hosts", hosts,
                      "limits", limits);
     /* clang-format on */
@@ -352,7 +354,8 @@ static bool has_own_pause(const json_t *pauses) {
     return json_array_size(pauses) > (pauses_find(pauses, &all_mail) != NULL ? 1U : 0U);
 }
 
-static void describe_candidate(const struct sender_survey *survey, struct candidate *candidate) {
+static void describe_candidate(const struct sender_survey *survey, const struct typed_name *typed,
+                               struct candidate *candidate) {
     json_t *limits = list_limits(survey, candidate);
     json_t *queue =
         sender_queue_json(&survey->snapshot, candidate->counted, candidate->envelope, limits);
@@ -388,7 +391,8 @@ static void describe_candidate(const struct sender_survey *survey, struct candid
     const bool is_known = candidate->likelihood >= SENDER_LISTED || has_own_pause(pauses);
     candidate->exists |= is_known;
     candidate->mail_waits = has_queue;
-    candidate->out = sender_json(candidate->counted, limits);
+    candidate->out = sender_json(candidate->counted,
+                                 typed_name_spell_sender(typed, candidate->counted).text, limits);
     /* clang-format off */
     (void)json_object_update_new(candidate->out, json_pack("{s:b, s:b, s:o, s:o, s:o, s:o*}",
         "seen", has_mail || waits_by_address,
@@ -489,7 +493,7 @@ static json_t *weigh_candidates(const struct sender_source *source, const struct
         json_decref(counters);
 
         for (size_t i = 0; i < all->count; i++) {
-            describe_candidate(&survey, &all->each[i]);
+            describe_candidate(&survey, typed, &all->each[i]);
         }
         answer = answer_json(&survey, choose_candidates(&survey, typed, all));
     }
@@ -630,7 +634,7 @@ static json_t *list_ranked_senders(const struct sender_survey *survey) {
         json_t *limit = tightest_limit_json(survey, i);
         if (limit != NULL) {
             const char *name = survey->ranking.row[i].sender;
-            json_t *sender = sender_json(name, json_pack("[o]", limit));
+            json_t *sender = sender_json(name, name, json_pack("[o]", limit));
             json_t *pauses = json_array();
 
             add_pauses(survey, name, /* is_envelope = */ false, pauses);

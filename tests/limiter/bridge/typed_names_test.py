@@ -74,8 +74,9 @@ class Senders(Case):
                     self.assertEqual([each["sender"] for each in self.json("sender", typed)["senders"]], [name])
                     self.assertEqual(self.search(typed)[0], [name])
 
-                    self.assertIn(f"for recipients of sender {name}: {used} of 200",
-                                  self.type(f"quota set-used limit:Each,sender:{quoted},recipients {used}"))
+                    answer = self.type(f"quota set-used limit:Each,sender:{quoted},recipients {used}")
+                    spelled = sent if "~" in name else name  # a name with a hash has lost letters
+                    self.assertIn(f"for recipients of sender {spelled}: {used} of 200".lower(), answer.lower())
                     self.type(f"override set 500 --for 1h --sender {quoted}")
                     self.assertEqual((self.quota(sent), self.raised()), ((used, 500), [name]))
                     self.type(f"override clear --sender {quoted}")
@@ -169,7 +170,7 @@ class Receivers(Case):
         for counter, spellings in (("limit:google,address:", ("google", "Google", "limit:Google", "SMTP.google.com.")),
                                    ("host:*.yahoodns.net", ("yahoo", "mta5.am0.yahoodns.net")),
                                    ("limit:Partner,messages", ("partner", UNICODE, ASCII, f"@{UNICODE}"))):
-            wait_for("its history", lambda counter=counter: counter in self.type("history"))
+            wait_for("its history", lambda counter=counter: counter in self.type("history --json"))
             for typed in spellings:
                 found = self.json("history", "--server", server, typed)["counters"]
                 self.assertTrue(any(each["name"].startswith(counter) and each["hours"] for each in found), typed)
