@@ -252,7 +252,7 @@ class Alone(unittest.TestCase):
         self.node.start(found=False)
         worker = self.cluster.worker(0)
         self.assertEqual(worker.take(5), 2)
-        wait_for("the hours", lambda: f"\nhost:{HOST} " in self.node.ask("history")[1])
+        wait_for("the hours", lambda: f"\nhost {HOST} " in self.node.ask("history")[1])
         self.assertEqual(self.node.ask("override", "set", "--host", HOST, "3", "--for", "1h")[0], 0)
         self.assertEqual(worker.take(5), 1)
         self.assertIn("of a single host\n", self.node.ask("status", "-v")[1])
@@ -292,7 +292,7 @@ class Alone(unittest.TestCase):
         self.assertEqual(json.loads(get("/nodes.json"))["nodes"], [])
         wait_for("the day", lambda: any(c["name"] == f"host:{HOST}" for c in json.loads(get("/history.json"))["counters"]))
         _, *table = self.node.ask("history")[1].splitlines()
-        self.assertRegex("\n".join(table), rf"\nhost:{HOST} +2 +\d+ +\d+ ")
+        self.assertRegex("\n".join(table), rf"\nhost {HOST} +2 +\d+ +\d+ ")
         self.assertLessEqual(max(map(len, table)), 80)  # columns of a terminal
         self.assertRegex(self.node.ask("history", f"host:{HOST}")[1], r"^HOUR FROM .*\n\d+-\d+-\d+ \d+:00 ")
         self.assertRegex(self.node.ask("history", HOST)[1], r"^HOUR FROM ")
@@ -303,7 +303,7 @@ class Alone(unittest.TestCase):
         self.node.process.send_signal(signal.SIGHUP)
         wait_for("the new limit", lambda: worker.take(5) == 1)
         wait_for("its line in the log", lambda: self.node.says("event=config_loaded"))
-        self.assertIn(f"\nhost:{HOST} ", self.node.ask("history")[1])  # from a page on all addresses
+        self.assertIn(f"\nhost {HOST} ", self.node.ask("history")[1])  # from a page on all addresses
 
 
 if __name__ == "__main__":

@@ -218,7 +218,7 @@ class InACluster(Case):
             self.see("#today", r"^1 limit was full .* mx.example.com host (\d+[sm] )+0 connections ", want)
             def was_full(node: Node) -> bool:
                 want()
-                return re.search(r"\nhost:mx.example.com +6 .* \d+[sm]\n", node.ask("history")[1]) is not None
+                return re.search(r"\nhost mx.example.com +6 .* \d+[sm]\n", node.ask("history")[1]) is not None
             wait_for("the history", lambda: all(map(was_full, (a, b, c))))
             self.check_access("To do", "Mail", "Hosts", "Changes", "Full today", "Limits")
 

@@ -171,8 +171,8 @@ class Web(unittest.TestCase):
         self.assertEqual((found["limit"], found["refused"]), (9, 0))
         done = subprocess.run([SLOTSHARE, "history", "--name", "mta1", "--directory", self.directory], check=True,
                               capture_output=True, text=True)
-        self.assertRegex(done.stdout, r"^since \d+-.*; limits in use: \d+, .* never reached: \d+\nCOUNTER +LIMIT +SENT")
-        self.assertRegex(done.stdout, r"\nhost:b.example +9 +\d+ +0 +- +-\n")
+        self.assertRegex(done.stdout, r"^since \d+-.*; limits in use: \d+, .* never reached: \d+\nLIMIT +ALLOWS +SENT")
+        self.assertRegex(done.stdout, r"\nhost b.example +9 +\d+ +0 +- +-\n")
         done = subprocess.run([SLOTSHARE, "history", "--name", "mta1", "--directory", self.directory, "host:b.example"],
                               check=True, capture_output=True, text=True)
         self.assertRegex(done.stdout, r"^HOUR FROM .*\n\d+-\d+-\d+ \d+:00 +\d+ +0 ")

@@ -51,8 +51,8 @@ class Host(unittest.TestCase):
     def send(self, options, node=None):
         wait_for(options, lambda: (node or self.node).ask("run", *options.split(), "--wait", "5", "true")[0] == 0)
 
-    def on_terminal(self, line):
-        command = f"stty cols 500; {self.node.slotshare} {line} --name {self.node.segment} --directory {self.node.directory}"
+    def on_terminal(self, line, columns=500):
+        command = f"stty cols {columns}; {self.node.slotshare} {line} --name {self.node.segment} --directory {self.node.directory}"
         return subprocess.run(["script", "-qec", command, "/dev/null"], stdin=subprocess.DEVNULL, capture_output=True, text=True,
                               check=True).stdout
 
@@ -83,7 +83,8 @@ class Words(Host):
         wait_for("waiting mail", all_wait)
 
         questions = ("status", "explain relay", "explain big", "explain bob", "explain ann", "explain --domain b.example", "sender",
-                     "sender bob", "override list", "changes")
+                     "sender bob", "override list", "changes", "history", "history relay", "history bob")
+        self.until("history", '[limit "daily"] for recipients of each sender ')
         self.assert_plain(*questions)
         worker.close()
         self.assert_plain("override set relay 5 --rate messages --for 1h", "override set 50 --sender ann --limit daily --for 1h",
@@ -115,6 +116,45 @@ class Words(Host):
         self.begin(3)
         self.play_an_ordinary_day()
         self.assertIn("in force     epoch", self.type("status --verbose"))
+
+
+class Titles(Host):
+    LOGIN, ADDRESS = "a@münchen.example", "from:c@münchen.example"
+
+    def test_a_typed_sender_keeps_its_letters(self):
+        self.begin(1, LIMITS + '[limit "town"]\nsenders = *@münchen.example\nmessage_rate = 50/day\n')
+        for typed, shown, title in ((self.LOGIN, self.LOGIN, f"login {self.LOGIN}"), ("uid:0", "uid:root", "local user root"),
+                                    (self.ADDRESS, self.ADDRESS, "envelope sender c@münchen.example")):
+            with self.subTest(typed):
+                self.send(f"--sender {typed} --domain a.example --recipients 100")
+                self.assertRegex(self.type(f"sender {typed}"), f"^sender +{title}\n")
+                self.assertIn(f"of sender {shown}: 100 of 100", self.type(f"quota set-used limit:hourly,sender:{typed},recipients 100"))
+
+                answer = self.type(f"explain {typed}")
+                self.assertRegex(answer, f"^{shown}: .*WAIT")
+                self.change(re.search("to stop this sender: slotshare (.*?) --name", answer)[1])
+                self.assertRegex(self.type(f"explain {typed}"), f"^{shown}: mail is PAUSED")
+
+        self.assertIn("this explains the sender from:c@münchen.example, and not the login c@münchen.example",
+                      self.type("explain c@münchen.example"))
+        self.assertIn("\n*@xn--mnchen-3ya.example ", self.type("sender"))
+
+    def test_the_history_names_pauses_and_cuts_no_title(self):
+        domain = "a-domain-whose-name-is-longer-than-its-column.example"
+        self.begin()
+        self.change("pause --from bob")
+        self.change("pause --to p.example")
+
+        def listed():
+            for options in f"--domain {domain}", "--domain p.example", "--sender bob --domain a.example":
+                self.type(f"run {options} true")
+            answer = self.type("history")
+            return all(f"\n{title} " in answer for title in (f"domain {domain}", "the pause --to p.example", "the pauses of senders"))
+        wait_for("the titles", listed)
+
+        lines = self.on_terminal("history", columns=80).splitlines()
+        self.assertRegex("\n".join(lines), rf"\ndomain {domain}\n +20 +\d+ ")
+        self.assertLessEqual(max(map(len, lines)), 80)
 
 
 class Status(Host):

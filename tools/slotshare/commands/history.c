@@ -14,6 +14,8 @@
 #include <sysexits.h>
 #include <time.h>
 
+#include "base/macros.h"
+#include "conf/base/limit_title.h"
 #include "conf/check/name_fit.h"
 #include "conf/providers/providers.h"
 #include "tools/slotshare/base/commands.h"
@@ -22,8 +24,9 @@
 #include "tools/slotshare/names/mx_lookup.h"
 
 enum { DEFAULT_HOURS = 24, HOURS_MAX = 168 /* the bridge keeps a week */ };
-enum { FOUND_MAX = 8 };                   /* counters whose hours one answer has */
-enum { NAME_WIDTH = 34, SENT_WIDTH = 8 }; /* of the columns in the table for scripts */
+enum { FOUND_MAX = 8 };      /* counters whose hours one answer has */
+enum { SENT_WIDTH = 8 };     /* of that column in the table for scripts */
+enum { NUMBERS_WIDTH = 49 }; /* of all that follows a title on a terminal */
 
 struct settings {
     struct bridge_client client;
@@ -129,10 +132,41 @@ static void print_summary(const json_t *answer) {
         json_array_size(counters), mostly_full, never_reached);
 }
 
+static struct limit_title title_of(const json_t *counter) {
+    return limit_title(field_text(counter, "name"));
+}
+
+/* Return the width of the longest title, or as much of it as a terminal has room for. */
+static int title_width(const json_t *counters) {
+    const int columns = text_terminal_width(stdout);
+    int width = (int)strlen("LIMIT");
+    size_t i;
+    json_t *counter;
+
+    json_array_foreach(counters, i, counter) {
+        const int length = (int)strlen(title_of(counter).text);
+        if (columns == 0 || length <= columns - NUMBERS_WIDTH) {
+            width = MAX(width, length);
+        }
+    }
+    return width;
+}
+
+/* A title is never cut. If it is too long for its column, the numbers go on the next line. */
+static void print_title(const json_t *counter, int width) {
+    struct limit_title title = title_of(counter);
+    const char *text = text_make_printable(title.text);
+
+    if ((int)strlen(text) > width) {
+        print_wrapped(0, "%s", text);
+        text = "";
+    }
+    printf("%-*s", width, text);
+}
+
 /* Print the counters of one unit, or with NULL, the single table for scripts. */
 static void print_table(const json_t *counters, const struct unit *unit) {
-    const int name_width = NAME_WIDTH + SENT_WIDTH - sent_width();
-    char name[4 * NAME_WIDTH]; /* a character of UTF-8 has up to four bytes */
+    const int width = title_width(counters);
     size_t i;
     json_t *counter;
 
@@ -143,16 +177,14 @@ static void print_table(const json_t *counters, const struct unit *unit) {
         }
     }
     if (needs_headings) {
-        printf("%-*s  %6s  ", name_width, "COUNTER", "LIMIT");
+        printf("%-*s  %6s  ", width, "LIMIT", "ALLOWS");
         print_history_headings(unit);
     }
 
     json_array_foreach(counters, i, counter) {
-        const int width =
-            text_truncate_to_width(name, sizeof name, field_text(counter, "name"), name_width, "~");
         if (table_of(counter) == unit) {
-            printf("%s%*s  %6" PRId64 "  ", name, name_width - width, "",
-                   field_number(counter, "limit"));
+            print_title(counter, width);
+            printf("  %6" PRId64 "  ", field_number(counter, "limit"));
             print_history_row(counter);
         }
     }
@@ -196,14 +228,14 @@ static void print_hours_of_each(const json_t *answer, const char *name) {
             putchar('\n');
         }
         if (json_array_size(counters) > 1) {
-            print_line(stdout, "%s", field_text(counter, "name"));
+            print_line(stdout, "%s", title_of(counter).text);
         } else if (strcasestr(field_text(counter, "name"), name) == NULL) {
-            print_line(stderr, "note: this is %s", field_text(counter, "name"));
+            print_line(stderr, "note: this is %s", title_of(counter).text);
         }
         print_hourly_history(counter);
     }
     if (field_is_true(answer, "more")) {
-        puts("More counters fit that name. 'slotshare history' lists all.");
+        puts("More limits fit that name. 'slotshare history' lists all.");
     }
     print_legend();
 }
@@ -303,7 +335,7 @@ static int run_history(const struct command *self, int argc, char **argv) {
     json_t *answer = NULL;
     const int first = command_parse_or_exit(self, argc, argv, &settings);
     if (argc - first > 1) {
-        return command_print_usage_error(self, "takes one COUNTER");
+        return command_print_usage_error(self, "takes one NAME");
     }
 
     const char *counter = first < argc ? argv[first] : "";
@@ -343,18 +375,19 @@ static int run_history(const struct command *self, int argc, char **argv) {
 
 const struct command command_history = {
     .program = "slotshare history",
-    .synopsis = "[OPTION]... [COUNTER]",
+    .synopsis = "[OPTION]... [NAME]",
     .summary = "show what the limits did in the last hours",
     .examples = "slotshare history\n"
                 "slotshare history --hours 168 google",
     .details =
         "For each limit: the connections or messages of this host, and how often it had to wait;\n"
         "the longest wait on any host, and how long the limit was full or held mail back.\n"
-        "With COUNTER, the same for each hour. The most delayed come first, so that you see\n"
-        "which limits delay mail, and which are never reached. COUNTER can also be the name\n"
-        "of a [limit], a provider, a domain or an MX host. That shows up to 8 of its counters.\n"
+        "With NAME, the same for each hour. The most delayed come first, so that you see which\n"
+        "limits delay mail, and which are never reached. NAME is a [limit], a provider, a domain,\n"
+        "an MX host, or a name from --json. It shows up to 8 rows of the list.\n"
         "\n"
-        "A limit that counts each sender has one total, as limit:NAME,sender:*. It is full\n"
+        "A limit that counts each sender has one total, in JSON as limit:NAME,sender:*. It is "
+        "full\n"
         "while any sender is at that limit. The pauses of senders have one total, too.\n"
         "\n"
         "The bridge keeps a week of this host, for 1000 limits. It stores that every five\n"
@@ -362,7 +395,7 @@ const struct command command_history = {
         "limits count what was sent; those for recipients count each message once.\n"
         "\n"
         "JSON: since (seconds since 1970), and counters, an array of name, limit, sent, refused,\n"
-        "longest_wait_ms and full_s. With COUNTER also hours, an array of the same and at, the\n"
+        "longest_wait_ms and full_s. With NAME also hours, an array of the same and at, the\n"
         "time when the hour began; and more, if further counters fit.",
     .options = option_rows,
     .operands = "<name>",
