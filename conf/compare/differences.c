@@ -188,11 +188,24 @@ static void compare_limit(struct differences *list, const struct conf *old,
     }
 }
 
+/* @param change  "added" or "removed" */
+static void describe_presence(struct differences *list, const struct conf_limit *limit,
+                              const char *change) {
+    char section[CONF_SECTION_TEXT];
+
+    (void)conf_format_section_and_option(limit, section);
+    if (limit->limit < 0 && limit->hours != 0) {
+        add_difference(list, "hours for %s %s", section, change);
+    } else {
+        add_difference(list, "limit of %s for %s %s", format_limit_value(limit).text, section,
+                       change);
+    }
+}
+
 static void describe_added_limit(struct differences *list, const struct conf_limit *limit) {
     char section[CONF_SECTION_TEXT];
     if (!conf_is_rate_limit(limit->option) || limit->limit < 0) {
-        add_difference(list, "limit of %s for %s added", format_limit_value(limit).text,
-                       conf_format_section_and_option(limit, section));
+        describe_presence(list, limit, "added");
         return;
     }
 
@@ -203,12 +216,9 @@ static void describe_added_limit(struct differences *list, const struct conf_lim
 }
 
 static void describe_removed_limit(struct differences *list, const struct conf_limit *limit) {
-    char section[CONF_SECTION_TEXT];
-
     list->removed++;
     if (!count_if_hidden(list)) {
-        add_difference(list, "limit of %s for %s removed", format_limit_value(limit).text,
-                       conf_format_section_and_option(limit, section));
+        describe_presence(list, limit, "removed");
     }
 }
 
@@ -414,7 +424,6 @@ static void add_reverted_limit(struct differences *list, const struct conf *base
     const struct conf_limit *in_base = section_find(base, base->limits, key);
     const struct conf_limit *in_current = section_find(current, current->limits, key);
     const struct conf_limit *in_edited = section_find(edited, edited->limits, key);
-    char section[CONF_SECTION_TEXT];
 
     /* Apart from an old number, a limit counts only if the edited file has it exactly as `base`. */
     if (!restores_number(in_base, in_current, in_edited)) {
@@ -431,8 +440,7 @@ static void add_reverted_limit(struct differences *list, const struct conf *base
     } else if (in_current != NULL || in_edited != NULL) {
         const struct conf_limit *limit = in_current != NULL ? in_current : in_edited;
         const char *change = in_current != NULL ? "removed" : "added";
-        add_difference(list, "limit of %s for %s %s", format_limit_value(limit).text,
-                       conf_format_section_and_option(key, section), change);
+        describe_presence(list, limit, change);
     }
 }
 
