@@ -55,7 +55,7 @@ def spam(hacked: Customer, recipients: int, only_dead_domains: bool = False) -> 
 
 def news_in(notice: bytes) -> str:
     """Leave out its last part, which repeats what earlier notices have told."""
-    return email.message_from_bytes(notice, policy=email.policy.default).get_content().partition("Unchanged:")[0]
+    return email.message_from_bytes(notice, policy=email.policy.default).get_content().partition("Also at present:")[0]
 
 
 class Story:

@@ -170,8 +170,8 @@ static FILE *begin_letter(const struct round *round, const char *label, const ch
     return out;
 }
 
-/* Write the problems and pauses that are no news, so that each mail shows all that is wrong. A
- * pause ends its sender's alarm, and that end alone would read as if all were well. */
+/* Write the problems and pauses that are no news, or not yet, so that each mail shows all that is
+ * wrong. A pause ends its sender's alarm, and that end alone would read as if all were well. */
 static void write_other_problems(FILE *out, const struct round *round,
                                  const struct problem_list *news) {
     struct problem_list others = *round->problems;
@@ -189,7 +189,7 @@ static void write_other_problems(FILE *out, const struct round *round,
     }
 
     if (others.count > 0) {
-        fputs("Unchanged:\n\n", out);
+        fputs("Also at present:\n\n", out);
         tables_print_problem_list(out, &others);
         fputc('\n', out);
     }
