@@ -13,16 +13,19 @@ struct results {
     bool is_complete;
 };
 
+/* A host forgets its figures when the service of its mail server restarts. */
 static void write_results(FILE *out, const struct results *results) {
     if (results->accepted + results->rejected == 0) {
         fputs(results->is_complete
-                  ? "in the last hour, no recipient was accepted or rejected"
+                  ? "in the last hour, or since a restart, no recipient was accepted or rejected"
                   : "not known: mail servers report only their busiest senders, or none",
               out);
         return;
     }
 
-    fprintf(out, "in the last hour, %" PRId64 " recipient%s accepted, and %" PRId64 " rejected",
+    fprintf(out,
+            "in the last hour, or since a restart, %" PRId64 " recipient%s accepted, and %" PRId64
+            " rejected",
             results->accepted, results->accepted == 1 ? " was" : "s were", results->rejected);
     if (results->unknown > 0) {
         fprintf(out, "; at least %" PRId64 " of those %s not exist", results->unknown,

@@ -128,10 +128,10 @@ class Pauses(Case):
             self.assertEqual(self.pauses(), ["--from login:eve@shop.example", "--from uid:4242"])
             self.assertEqual(self.kinds(), ["flood"] + ["rejected"] * 4)
 
-            text = "".join(one.get_content().split("Unchanged:")[0] for one in self.take_mail())
+            text = "".join(one.get_content().split("Also at present:")[0] for one in self.take_mail())
             self.assertEqual(text.count("PAUSED: --from uid:4242; by pause_when: within an hour, 170 recipients were unknown, and 30 "
                                         "accepted; to end the pause: slotshare resume --from uid:4242"), 1, text)
-            self.assertIn("results  in the last hour, 180 recipients were accepted, and 20 rejected; at least 20 of those do not exist\n",
+            self.assertIn("results  in the last hour, or since a restart, 180 recipients were accepted, and 20 rejected; at least 20 of those do not exist\n",
                           self.node.ask("sender", "news")[1])
 
         self.end_of_alarms()
@@ -299,7 +299,7 @@ class InACluster(Case):
         self.end_service(first)
         mail = self.one_mail()
         self.assertRegex(mail["Subject"], "^slotshare on mta2: WARNING: mta1: slotshare notify does not run$")
-        self.assertRegex(mail.get_content(), "Unchanged:\\s+note: PAUSED: --from login:eve")
+        self.assertRegex(mail.get_content(), "Also at present:\\s+note: PAUSED: --from login:eve")
         self.serve(first)
         self.assertRegex(self.one_mail()["Subject"], "^slotshare on mta2: ended: mta1: slotshare notify does not run$")
 
