@@ -240,7 +240,8 @@ class AtTheSameTime(Case):
                     calls.append((node, "override", "set", str(turn), "--host", name, "--for",
                                   "90m", "--wait", "50"))
                 for code, out, errors in self.at_once(*calls):
-                    self.assertEqual((code, errors), (0, ""), out)
+                    self.assertEqual(code, 0, out)
+                    self.assertRegex(errors, "^warning: a relay can take mail past this override.*\n$" if turn == 0 else "^$")
                     self.assertIn("committed on all hosts", out)
                 self.assertEqual(self.in_force(cluster.nodes), expected)
             # Clear some overrides, and set others, at the same time.
