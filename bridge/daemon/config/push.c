@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * `reload --all`: push this node's file to all members, and accept a file that another member has
- * pushed. A pushed file replaces the local one, apart from its [node] section, until the local file
- * changes or an operator reloads it.
+ * pushed. A pushed file replaces the local one, apart from its [node] section, until the rest of
+ * the local file changes, or an operator reloads it.
  *
  * Each push has a number, and a member accepts only one that is higher than the last. The state
  * survives a restart in three files, which use the two numbers of their header in their own way:
@@ -51,11 +51,45 @@ static uint64_t saved_sent_hash(const struct state_saved *command) {
     return command->digest != STATE_NUMBER_UNUSED ? command->digest : NOT_SENDING;
 }
 
-/* Return whether the local file has changed since STATE_PUSHED has replaced it. */
-static bool was_edited_since_push(const struct config_version *local,
+static uint64_t hash_without_node_section(const char *text, size_t size) {
+    static const char header[] = "[node]";
+    const char *end = text + size;
+    uint64_t hash = 0;
+    bool is_in_node = false;
+
+    while (text < end) {
+        const char *newline = memchr(text, '\n', (size_t)(end - text));
+        const size_t length = (size_t)((newline != NULL ? newline + 1 : end) - text);
+        if (*text == '[') {
+            is_in_node = length >= strlen(header) && memcmp(text, header, strlen(header)) == 0;
+        }
+        if (!is_in_node) {
+            const uint64_t both[] = {hash, name_hash(text, length)};
+            hash = name_hash((const char *)both, sizeof both);
+        }
+        text += length;
+    }
+    return hash;
+}
+
+/* Return whether the local file has changed since STATE_PUSHED has replaced it. Its [node] section
+ * does not count: turning on the status page must not bring back the limits of long ago. */
+static bool was_edited_since_push(struct daemon *daemon, const struct config_version *local,
                                   const struct state_saved *pushed) {
     const uint64_t replaced_hash = pushed->epoch;
-    return replaced_hash != name_hash(local->text, local->file_size);
+    struct state_saved replaced;
+
+    if (replaced_hash == name_hash(local->text, local->file_size)) {
+        return false;
+    }
+    if (state_load(daemon->state, STATE_REPLACED, &replaced, NULL, 0) != STATE_LOAD_OK) {
+        return true;
+    }
+
+    const bool is_edited = hash_without_node_section(replaced.text, replaced.size) !=
+                           hash_without_node_section(local->text, local->file_size);
+    free(replaced.whole);
+    return is_edited;
 }
 
 /* ---- sending ---- */
@@ -235,7 +269,7 @@ bool daemon_replace_file_by_pushed_one(struct daemon *daemon, struct config_vers
     char error[1024];
     const int load_result = state_load(daemon->state, STATE_PUSHED, &saved, error, sizeof error);
 
-    if (load_result == STATE_LOAD_OK && was_edited_since_push(file, &saved)) {
+    if (load_result == STATE_LOAD_OK && was_edited_since_push(daemon, file, &saved)) {
         free(saved.whole);
         return false;
     }

@@ -318,6 +318,7 @@ class Limits(Case):
                 self.assertRegex(errors, r"(?s)would undo .* 4 -> 12\n.*--force")
                 self.assertIn("is outdated", b.ask("reload", "--wait", "0")[2])
                 self.assertNotIn("adopted", b.status())
+                self.assertIn("has loaded its own file, which undoes", b.ask("status")[1])
             self.assertEqual([w.explain().limit for w in workers], [4, 4])
             self.write([b], limit(4) + other)
             b.ask("reload", "--all", "--wait", "0")
@@ -327,6 +328,29 @@ class Limits(Case):
             self.reach(cluster.nodes, 4)
             a.ask("reload", "--wait", "0")  # its own file, which has not changed
             self.assertIn("12 -> 4", a.ask("status")[1])
+
+    def test_an_edit_of_node_keeps_the_file_that_was_sent(self):
+        with Cluster(count=2) as cluster:
+            a, b = cluster.nodes
+            workers = [cluster.worker(i) for i in range(2)]
+            cluster.wait_sessions(workers)
+            self.write([a], limit(20))
+            a.ask("reload", "--all", "--wait", "0")
+            self.reach(cluster.nodes, 2)
+
+            for limits, is_kept in (None, True), (None, True), (limit(11), False):
+                b.write_config(cluster.config_of(b, limits).replace("[node]\n", "[node]\nlog_level = debug\n"))
+                b.kill()
+                b.start()
+                cluster.wait_sessions(workers)
+                self.assertEqual(("adopted" in b.status(), "pending" in b.status()), (is_kept, not is_kept))
+
+    def test_hours_alone_are_named(self):
+        with Cluster(count=1) as cluster:
+            node = cluster.nodes[0]
+            cluster.wait_sessions([cluster.worker(0)])
+            self.write([node], limit(12) + '[limit "day"]\ndomains = a.example\nhours = Mon 09:00-17:00 UTC\n')
+            self.assertIn('hours for [limit "day"] added', node.ask("reload", "--dry-run")[1])
 
     def test_settings_that_need_a_restart(self):
         with Cluster(count=1) as cluster:

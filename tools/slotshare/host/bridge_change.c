@@ -423,7 +423,8 @@ int ask_bridge_to_reload(const struct bridge_client *client, bool dry_run, bool 
     if (json_object_get(answer, "reverts") != NULL && !all) {
         print_line(stderr,
                    "warning: %s: is outdated, and undoes what another member has sent: %s. "
-                   "No limit rises until all members have the same file",
+                   "Hours and limits of each host can change at once. The limits of the cluster do "
+                   "not rise until all members have the same file",
                    field_text(answer, "file"), field_text(answer, "reverts"));
     }
 

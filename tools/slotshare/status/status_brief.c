@@ -155,11 +155,15 @@ static void print_quotas(const json_t *quotas, const json_t *mail,
 /* Print whose limits apply, if another member has replaced this host's file by 'reload --all'. */
 static void print_origin_of_limits(const json_t *status) {
     const char *member = field_text(status, "sent_by");
-    if (json_object_get(status, "reverts") != NULL) {
-        fputs("\nThis host uses ", stdout);
-        print_text(*member != '\0' ? member : "another member");
-        fputs("'s limits; its own file is older.", stdout);
+    if (json_object_get(status, "reverts") == NULL) {
+        return;
     }
+
+    const bool is_adopted = *field_text(status, "adopted") != '\0';
+    fputs(is_adopted ? "\nThis host uses " : "\nThis host has loaded its own file, which undoes ",
+          stdout);
+    print_text(*member != '\0' ? member : "another member");
+    fputs(is_adopted ? "'s limits; its own file is older." : "'s changes.", stdout);
 }
 
 /* Print what to do if the other members have committed a configuration without this one. */
