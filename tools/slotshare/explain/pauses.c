@@ -129,10 +129,10 @@ static bool is_of_omitted_name(const struct findings *facts, const struct pause_
 
 /* A login or a local user can write any envelope sender, and a pause of that holds the mail. */
 static bool is_of_possible_envelope(const struct findings *facts, const struct pause_name *name) {
-    const char *sender = identity_split(facts->connection.binding).sender;
+    const struct identity from = identity_split(facts->connection.binding);
     struct typed_name paused;
 
-    if (*sender == '\0' || sender_is_address(sender) || name->kind != PAUSE_FROM) {
+    if (*from.sender == '\0' || sender_is_address(from.sender) || name->kind != PAUSE_FROM) {
         return false;
     }
     return typed_name_read_sender(name->value, &paused) && *paused.envelope != '\0';
