@@ -18,6 +18,7 @@
  */
 #include "bridge/daemon/config/push.h"
 
+#include <ctype.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -51,6 +52,14 @@ static uint64_t saved_sent_hash(const struct state_saved *command) {
     return command->digest != STATE_NUMBER_UNUSED ? command->digest : NOT_SENDING;
 }
 
+/* The parser also ignores blanks that are not ASCII. */
+static bool is_indentation(const char *text, const char *end) {
+    while (text < end && (*text == ' ' || *text == '\t' || !isascii(*text))) {
+        text++;
+    }
+    return text == end;
+}
+
 static uint64_t hash_without_node_section(const char *text, size_t size) {
     static const char header[] = "[node]";
     const char *end = text + size;
@@ -60,8 +69,9 @@ static uint64_t hash_without_node_section(const char *text, size_t size) {
     while (text < end) {
         const char *newline = memchr(text, '\n', (size_t)(end - text));
         const size_t length = (size_t)((newline != NULL ? newline + 1 : end) - text);
-        if (*text == '[') {
-            is_in_node = length >= strlen(header) && memcmp(text, header, strlen(header)) == 0;
+        const char *bracket = memchr(text, '[', length);
+        if (bracket != NULL && is_indentation(text, bracket)) {
+            is_in_node = memmem(text, length, header, strlen(header)) == bracket;
         }
         if (!is_in_node) {
             const uint64_t both[] = {hash, name_hash(text, length)};

@@ -338,7 +338,7 @@ class Limits(Case):
             a.ask("reload", "--all", "--wait", "0")
             self.reach(cluster.nodes, 2)
 
-            for limits, is_kept in (None, True), (None, True), (limit(11), False):
+            for limits, is_kept in (None, True), (None, True), ("  " + limit(11), False):
                 b.write_config(cluster.config_of(b, limits).replace("[node]\n", "[node]\nlog_level = debug\n"))
                 b.kill()
                 b.start()
