@@ -75,9 +75,12 @@ json_t *message_look_up(const struct bridge_client *client, const char *text) {
         if (!read_id(adapter, text, id)) {
             continue;
         }
+        const bool is_here = adapter_is_present(adapter);
+        if (is_here && !adapter_serves_directory(adapter, client->directory)) {
+            continue;
+        }
 
         /* Another host of the cluster can run a mail server that this one lacks. */
-        const bool is_here = adapter_serves_directory(adapter, client->directory);
         json_t *message = is_here ? ask_adapter(adapter, id) : json_pack("{s:s}", "state", "gone");
         (void)json_object_set_new(message, "id", text_to_json_string(id));
         (void)json_object_set(message, "server", json_object_get(adapter, "name"));
