@@ -3,6 +3,7 @@
 /** A next hop as mail servers write it: NAME, NAME:PORT, [HOST] or [HOST]:PORT. */
 #include <stdbool.h>
 #include <string.h>
+#include <strings.h>
 
 #define NEXT_HOP_SEPARATORS ", \t\n" /**< between those of a list */
 
@@ -12,6 +13,12 @@ struct next_hop {
     bool is_host;     /**< it is in brackets, so it has no MX hosts */
     const char *rest; /**< what follows the name and its bracket: the port, and further next hops */
 };
+
+/** Postfix can write an address as ipv6:2001:db8::1. */
+static inline const char *next_hop_without_tag(const char *name) {
+    static const char tag[] = "ipv6:";
+    return strncasecmp(name, tag, strlen(tag)) == 0 ? name + strlen(tag) : name;
+}
 
 /** Split the first next hop off a text. */
 static inline struct next_hop next_hop_split(const char *text) {
@@ -24,8 +31,10 @@ static inline struct next_hop next_hop_split(const char *text) {
     if (end == NULL) {
         return (struct next_hop){.name = text, .rest = text};
     }
+
+    const char *name = next_hop_without_tag(text + 1);
     return (struct next_hop){
-        .name = text + 1, .length = (size_t)(end - text) - 1, .is_host = true, .rest = end + 1};
+        .name = name, .length = (size_t)(end - name), .is_host = true, .rest = end + 1};
 }
 
 /** Return the list after its first next hop; "": there is no further one. */

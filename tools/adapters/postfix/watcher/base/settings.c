@@ -456,6 +456,7 @@ const struct service *settings_find_service(const char *name) {
 }
 
 bool settings_name_is_relayhost(const char *name) {
+    name = next_hop_without_tag(name);
     for (const char *list = settings->relays; *list != '\0'; list = next_hop_skip(list)) {
         const struct next_hop hop = next_hop_split(list);
         if (hop.length > 0 && hop.length == strlen(name) &&
