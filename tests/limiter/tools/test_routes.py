@@ -89,6 +89,20 @@ class Postfix(RoutesCase):
         self.type("pause --to far.example")
         self.assertNotIn("NOT paused", self.explanation())
 
+    def test_a_pattern_means_a_domain_with_its_own_relay(self):
+        self.environment["relayhost"] = ""
+        self.table({"sub.far.example": "smtp:[own.example]", "in.near.example": "smtp:[inner.example]"})
+        self.environment["relay_domains"] = "in.near.example"
+        self.assertIn("the mail for sub.far.example through own.example", " ".join(self.type("pause --to *.far.example", FULL).split()))
+        self.type("pause --to *.near.example")
+        self.type("pause --to own.example")
+        self.type("pause --to *.far.example")
+
+    def test_a_domain_that_is_its_own_next_hop_is_no_relay(self):
+        self.environment["relayhost"] = ""
+        self.table({"vip@far.example": "smtp:far.example", "far.example": "smtp:[own.example]"})
+        self.assertIn("pause --to own.example", self.type("pause --to far.example", FULL))
+
     def explanation(self):
         return " ".join(self.call(SLOTSHARE, "explain", "--server", self.dns, "far.example")[1].split())
 
@@ -106,7 +120,9 @@ class Postfix(RoutesCase):
         doubtful = (f"/^vip@/ {relay}", f"/^vip/ {relay}", f"|^(a\\|b)-.*@FAR\\.|i {relay}",
                     f"/^(ann@near\\.example|bob@far\\.example)$/ {relay}",
                     f"if /^vip@/\n/far/\n# why\n  {relay}\nendif", f"if /@near/\nendif\n/^vip@/ {relay}", f"!/^[a-m].*@/ {relay}",
-                    f"/^vip@[[:alpha:]]+\\.example/ {relay}", "/^vip@(.*)/ smtp:[mail.$1]", "/^vip@/ slow:mailhub")
+                    f"/^vip@[[:alpha:]]+\\.example/ {relay}", "/^vip@(.*)/ smtp:[mail.$1]", "/^vip@/ slow:mailhub",
+                    f"/\\+bulk/ {relay}", f"/^(.*@near\\.example|bob@far\\.example)$/ {relay}", f"/^vip.*[@.]far\\.example$/ {relay}",
+                    f"/^vip@([a-z]+\\.?)+\\.corp$/ {relay}", f"/@near\\.example|^vip@/ {relay}")
         harmless = (f"/^vip@near\\.example$/ {relay}", f"/^(ann@near\\.example|bob@near\\.example)$/ {relay}", f"# /^vip@/ {relay}",
                     f"/@(gmail|yahoo)\\.com$/ {relay}", f"/^[^@]+@near/ {relay}", f"/gmail\\.com/ {relay}", f"/^.*\\.ru$/ {relay}",
                     f"/@far\\./ smtp:\n/^(.*)@(.*)$/ {relay}", f"if /@near/\n/^vip@/ {relay}\nendif", "/^vip@far/ slow:",

@@ -128,8 +128,8 @@ static void add_gap_of_relay(const struct bridge_client *client, const json_t *w
 
 /* ---- the question to a mail server ---- */
 
-/* Return a new object whose keys are the domains whose routes stand for a pause's mail. Nothing
- * shows which domains have a paused MX host, so those are taken to have the usual route. */
+/* Return a new object whose keys are the domains whose routes stand for a pause's mail. The
+ * domains of a paused MX host have the usual route, except for those of judge_routed_domains(). */
 static json_t *list_domains(const struct pause_target *target, const json_t *way) {
     json_t *domains = json_object();
     char name[sizeof "any" + SLOTSHARE_DOMAIN_MAX];
@@ -199,6 +199,76 @@ static bool holds_on_any_route(const json_t *way, const struct pause_target *tar
            (pause_names_relay(way, target) || json_is_true(ask_whether_hosts_are_domains(target)));
 }
 
+/* In a child. Print the MX hosts of a domain, or nothing if the DNS does not tell. */
+static int print_mx_hosts(const void *domain) {
+    struct mx_list mx = {0};
+    json_t *hosts = json_array();
+    (void)dprintf(STDOUT_FILENO, "\n");
+    const int status = mx_look_up("slotshare", domain, /* server = */ NULL, &mx);
+
+    for (size_t i = 0; i < mx.count; i++) {
+        (void)json_array_append_new(hosts, json_string(mx.host[i].name));
+    }
+    if (status == EX_OK || status == EX_NOHOST) {
+        (void)json_dumpfd(hosts, STDOUT_FILENO, 0);
+    }
+    json_decref(hosts);
+    free(mx.host);
+    return status;
+}
+
+/* Return whether a pause means the mail for a domain, by its name or by an MX host.
+ * @return true or false; NULL: the DNS does not tell */
+static const json_t *ask_whether_pause_means(const struct pause_target *target,
+                                             const char *domain) {
+    if (pause_target_covers(target, domain)) {
+        return json_true();
+    }
+
+    json_t *hosts = server_query("the DNS", print_mx_hosts, domain);
+    if (hosts == NULL) { /* a typed name is far more often a domain than an MX host */
+        return pause_target_has_kind(target, SUBJECT_DOMAIN) ? json_false() : NULL;
+    }
+
+    bool is_meant = false;
+    for (size_t i = 0; i < json_array_size(hosts); i++) {
+        is_meant |= pause_target_covers(target, json_string_value(json_array_get(hosts, i)));
+    }
+    json_decref(hosts);
+    return json_boolean(is_meant);
+}
+
+/* A pause of a provider, an MX host or a pattern also means domains that it does not name. Append
+ * the gap of the first of those that has a relay of its own. */
+static void judge_routed_domains(const struct bridge_client *client, const json_t *way,
+                                 const struct receiver_pauses *pauses,
+                                 const struct receiver_pause *pause) {
+    const json_t *hops = json_object_get(routes_survey(field_text(way, "name")), "next_hops");
+    size_t i;
+    const json_t *hop;
+
+    json_array_foreach(hops, i, hop) {
+        const json_t *domains = json_object_get(hop, "domains");
+        const char *relay = field_text(hop, "name");
+
+        for (size_t k = 0; k < json_array_size(domains) && !any_pause_holds(pauses, relay); k++) {
+            const char *domain = json_string_value(json_array_get(domains, k));
+            const json_t *is_meant = ask_whether_pause_means(&pause->target, domain);
+            if (json_is_false(is_meant)) {
+                continue;
+            }
+
+            answer_add_remark(pause->gaps, is_meant != NULL ? GAP_RELAY : GAP_NO_ANSWER,
+                              answer_pause_command(client, PAUSE_TO, relay),
+                              "%s sends the mail for %s through %s%s. To pause all mail through "
+                              "that relay",
+                              field_text(way, "name"), domain, relay,
+                              is_meant != NULL ? "" : ", and the DNS has not said whose it is");
+            return;
+        }
+    }
+}
+
 /* @param routes  from routes_find() */
 static void judge_pause(const struct bridge_client *client, const json_t *way,
                         const struct receiver_pauses *pauses, const struct receiver_pause *pause,
@@ -231,6 +301,8 @@ static void judge_pause(const struct bridge_client *client, const json_t *way,
                           "%s may send this mail through a relay, and then it leaves. That is "
                           "unknown, because %s",
                           field_text(way, "name"), doubt);
+    } else if (!way_passes_domain(way) && !pause_names_relay(way, &pause->target)) {
+        judge_routed_domains(client, way, pauses, pause);
     }
 }
 

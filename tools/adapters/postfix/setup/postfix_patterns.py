@@ -1,49 +1,42 @@
 # SPDX-License-Identifier: MIT
 """Read the rules of a regexp_table(5) or pcre_table(5), which postmap cannot list.
 
-postmap tells the route of one address, but not whether another address of its domain has a different one. So this looks at the
-patterns. It does not follow the order of the rules, and takes a pattern that Python cannot read to match any domain."""
+postmap tells the route of one address, but not whether another address of its domain has a different one. So a rule is taken to select
+some addresses of any domain, unless its patterns plainly show otherwise. No pattern is run, and the order of the rules is ignored."""
 from __future__ import annotations
 
 import re
-import warnings
 from collections.abc import Iterator
 from typing import NamedTuple
 
 LINE = re.compile(r"(?P<if>if\b\s*)?(?P<not>!?)(?P<mark>[^\w\s])(?P<pattern>(?:\\.|[^\\])*?)(?P=mark)\S*\s*(?P<result>.*)", re.IGNORECASE)
-ANY_LOCAL_PART = re.compile(r"[(^]*(\.[*+]?\??)?\)*")
+GROUP = r"\([^()@]*\)"
+ANYTHING = r"\^?\(?\.[*+]?\)?"
+OF_DOMAINS = re.compile(rf"({ANYTHING})?@[^@|]*"  # such as ^.*@a\.example$
+                        rf"|({ANYTHING})?[\w-]*(\\\.[\w-]+)*\$?"  # such as \.example$, or .*
+                        r"|\^[\w-]+(\\\.[\w-]+)+\$")  # a bare domain, which no address matches
+BEGINNING_OF_DOMAIN = re.compile(r"@((?:(?:[\w-]|\\\.)(?![?*{]))*)")
 
 
 class Pattern(NamedTuple):
     text: str
     is_negated: bool
 
-    def parts(self) -> list[str]:
-        """Split it at each "@"."""
-        return self.text.replace("[^@]", ".").replace("\\@", "@").split("@")
+    def plain_text(self) -> str:
+        return self.text.lower().replace("[^@]", ".").replace("\\@", "@")
 
-    def tests_local_part(self) -> bool:
-        """Without an "@", that is so if it fixes the beginning of the address."""
-        first, *domains = self.parts()
-        if domains:
-            return not ANY_LOCAL_PART.fullmatch(first)
-        if first.endswith("$") and not re.search(r"(?<!\\)\.[*+]", first):
-            return False  # it is written for a bare domain, which Postfix never looks up here
-        return first.startswith("^") and not re.match(r"\^\(*\.[*+]", first)
+    def tests_only_domain(self) -> bool:
+        """Then postmap's answer for one address holds for all of its domain."""
+        text = self.plain_text()
+        if "@" not in text and "\\." not in text:
+            return bool(re.fullmatch(rf"{ANYTHING}\$?", text))
+
+        local_part, at, domain = text.rpartition("@")
+        return bool(OF_DOMAINS.fullmatch(local_part + at + re.sub(GROUP, "x", domain)))
 
     def can_match(self, domain: str) -> bool:
-        first, *domains = self.parts()
-        if self.is_negated or "[:" in "".join(domains or [first]):  # Python lacks POSIX's classes
-            return True
-
-        try:
-            with warnings.catch_warnings():
-                warnings.simplefilter("ignore")
-                if domains:
-                    return any(re.match(without_group_of_address(part), domain, re.IGNORECASE) for part in domains)
-                return self.tests_local_part() or bool(re.search(first, f"@{domain}", re.IGNORECASE))
-        except re.error:
-            return True
+        beginnings = [text.replace("\\", "") for text in BEGINNING_OF_DOMAIN.findall(self.plain_text())]
+        return self.is_negated or not beginnings or domain.startswith(tuple(beginnings))
 
 
 class Rule(NamedTuple):
@@ -53,17 +46,12 @@ class Rule(NamedTuple):
     def pattern_of_addresses(self) -> str:
         """Return the pattern by which it takes only some addresses of a domain; "": it takes all or none."""
         for pattern in self.patterns:
-            if pattern.tests_local_part():
+            if not pattern.tests_only_domain():
                 return f"{'!' * pattern.is_negated}/{pattern.text}/"
         return ""
 
     def can_match(self, domain: str) -> bool:
         return all(pattern.can_match(domain) for pattern in self.patterns)
-
-
-def without_group_of_address(part: str) -> str:
-    """Of ^(ann@one|bob@two)$, the part after an "@" has a parenthesis without its partner."""
-    return part.replace(")", "") if "(" not in part else part
 
 
 def logical_lines(text: str) -> list[str]:

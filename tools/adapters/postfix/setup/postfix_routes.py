@@ -332,20 +332,32 @@ class Router:
 
     # ---- all next hops ----
 
+    def relays_of_domains(self, entries: dict[str, str]) -> list[Hop]:
+        """The MX host of a domain in relay_domains is this host, so the route of such a domain bypasses no other receiver."""
+        relayed = {key: entry for key, entry in entries.items() if not re.search("[@*]", key) and parse_entry(entry).relays}
+        inbound = set(self.members("relay_domains", list(relayed)))
+
+        domains: dict[str, list[str]] = {}  # by entry
+        for key, entry in relayed.items():
+            if key not in inbound:
+                domains.setdefault(entry, []).append("any" * key.startswith(".") + key)
+        return [parse_entry(entry).relays[0] | Hop(domains=sorted(names)) for entry, names in domains.items()]
+
     def survey(self) -> Survey:
         entries, is_complete = self.list_entries("transport_maps")
         direct = []
-        for key, entry in entries.items():
-            if not re.fullmatch(r"[^:]+:?", entry):
-                continue
+        for key, entry in list(entries.items()):
             # A transport without a next hop sends straight to the domain of its key.
             domain = key.rpartition("@")[2]
+            if not re.fullmatch(rf"[^:]+(:|:{re.escape(domain)})?", entry):
+                continue
+            del entries[key]
             if domain.startswith((".", "*")):
                 is_complete = False
             else:
                 direct.append(Hop(name=domain, is_direct=True))
 
-        relays = hops_of(self.setting("relayhost")) + hops_of(self.setting("smtp_fallback_relay"))
+        relays = hops_of(self.setting("relayhost")) + hops_of(self.setting("smtp_fallback_relay")) + self.relays_of_domains(entries)
         for entry in {*entries.values(), *map(self.setting, WITH_TRANSPORT)}:
             relays += parse_entry(entry).relays
         for rule in self.list_rules("transport_maps"):
