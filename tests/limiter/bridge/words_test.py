@@ -104,8 +104,12 @@ class Words(Host):
                          "override set 0 --for 1h --sender {}", "override clear --all", "changes"):
                 with self.subTest(line.format(sender)):
                     answer = self.type(line.format(sender))
-                    self.assertIn(sender, answer)
-                    self.assertNotRegex(answer, r"~[0-9a-f]{8}|m_|uid:0/|pause:")
+                    self.assertNotRegex(answer, "uid:0/|pause:")
+                    if "{}" in line:
+                        self.assertIn(sender, answer)
+                        self.assertNotRegex(answer, "~[0-9a-f]{8}|m_")
+                    else:  # only the stored names are known
+                        self.assertIn(sender.replace("münchen", "xn--mnchen-3ya"), answer)
         self.assertEqual(self.type("override set 500 --for 1h --sender d@münchen.example").count("in force"), 1)
 
     def test_on_one_host(self):

@@ -29,7 +29,6 @@
 #include "shm/monitor/format/override_json.h"
 #include "shm/monitor/pauses.h"
 #include "tools/slotshare/base/commands.h"
-#include "tools/slotshare/changes/written_senders.h"
 
 enum { FORMAT_VERSION = 1 };
 
@@ -234,9 +233,7 @@ static void print_change(FILE *out, const char *what, const json_t *change, cons
     }
 }
 
-/* @param senders  a dictionary of written_senders.h */
-static void print_listed_override(FILE *out, const char *before, const json_t *override,
-                                  const json_t *senders) {
+void print_override(FILE *out, const char *before, const json_t *override) {
     char indent[INDENT_MAX];
     char until[128] = " " DESCRIBE_OVERDUE;
     char what[CHANGE_TEXT_MAX];
@@ -251,13 +248,8 @@ static void print_listed_override(FILE *out, const char *before, const json_t *o
     (void)snprintf(what, sizeof what, "%s%-9s %s%s", before,
                    text_format_limit(field_number(override, "limit")).text,
                    limit_title(field_text(override, "of")).text, until);
-    print_change(out, written_senders_apply(senders, field_text(override, "counter"), what).text,
-                 override, indent);
+    print_change(out, what, override, indent);
     print_throttle_cause(out, indent, json_object_get(override, "lowered"));
-}
-
-void print_override(FILE *out, const char *before, const json_t *override) {
-    print_listed_override(out, before, override, /* senders = */ NULL);
 }
 
 void write_mail_delayed_by_pace(FILE *out, const json_t *pace) {
@@ -310,14 +302,11 @@ bool print_changes(const char *before, const json_t *changes) {
     char indent[INDENT_MAX];
     (void)snprintf(indent, sizeof indent, "%*s", (int)strlen(before) + NUMBER_WIDTH, "");
 
-    json_t *senders = written_senders_of_rows(overrides);
     size_t i;
     json_t *item;
     json_array_foreach(overrides, i, item) {
-        print_listed_override(stdout, before, item, senders);
+        print_override(stdout, before, item);
     }
-    json_decref(senders);
-
     json_array_foreach(drained, i, item) {
         const char *node = json_is_string(item) ? json_string_value(item) : "?";
         char what[CHANGE_TEXT_MAX];

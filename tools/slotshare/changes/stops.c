@@ -16,7 +16,6 @@
 #include "shm/monitor/suggested_command.h"
 #include "tools/slotshare/base/commands.h"
 #include "tools/slotshare/changes/override_list.h"
-#include "tools/slotshare/changes/written_senders.h"
 
 static void print_pause(FILE *out, const char *before, const json_t *pause) {
     char circumstances[PROBLEM_PART_MAX] = "";
@@ -169,19 +168,12 @@ static struct limit_title name_stop(const struct conf_override *stop) {
 }
 
 void stops_print(const struct stops *stops, const char *before) {
-    json_t *senders = json_object();
-    for (uint32_t k = 0; k < stops->stops.overrides; k++) {
-        written_senders_add(senders, sender_of_stop(&stops->stops.override[k]).sender);
-    }
-
     for (uint32_t k = 0; k < stops->stops.overrides; k++) {
         const struct conf_override *stop = &stops->stops.override[k];
-        print_line(stdout, "%sthe override of 0 for %s, until %s%s%s", before,
-                   written_senders_apply(senders, stop->counter, name_stop(stop).text).text,
+        print_line(stdout, "%sthe override of 0 for %s, until %s%s%s", before, name_stop(stop).text,
                    text_day_and_time((int64_t)stop->until).text,
                    *stop->note.reason != '\0' ? ": " : "", stop->note.reason);
     }
-    json_decref(senders);
 }
 
 bool stops_print_summary(FILE *out, const struct stops *stops, bool may_be_bypassed) {

@@ -11,7 +11,6 @@
 #include "base/time_units.h"
 #include "shm/monitor/bridge_reply.h"
 #include "tools/slotshare/base/commands.h"
-#include "tools/slotshare/changes/written_senders.h"
 #include "tools/slotshare/host/bridge_client.h"
 
 enum { HOURS_MAX = 100000 };
@@ -95,8 +94,7 @@ static const char *state_in_words(const json_t *change) {
     return field_text(change, "state");
 }
 
-/* @param senders  a dictionary of written_senders.h */
-static void print_change(const json_t *change, const json_t *senders) {
+static void print_change(const json_t *change) {
     const int64_t until = field_number(change, "until");
     const char *note = field_text(change, "note");
     const bool is_reply = json_object_get(change, "reply") != NULL;
@@ -106,9 +104,7 @@ static void print_change(const json_t *change, const json_t *senders) {
     print_author(change);
 
     const bool ends = until != 0;
-    const struct written_text what =
-        written_senders_apply(senders, field_text(change, "counter"), field_text(change, "what"));
-    print_line(stdout, "  %s%s%s", what.text, ends ? " until " : "",
+    print_line(stdout, "  %s%s%s", field_text(change, "what"), ends ? " until " : "",
                ends ? format_change_time(until).text : "");
     if (*why != '\0') {
         print_line(stdout, "  why: %s", why);
@@ -151,15 +147,12 @@ static int run_changes(const struct command *self, int argc, char **argv) {
                field_number(answer, "left_out"));
     }
 
-    json_t *senders = written_senders_of_rows(changes);
-
     /* The answer has the newest change first, and the output has it last. */
     for (size_t i = json_array_size(changes); i > 0; i--) {
-        print_change(json_array_get(changes, i - 1), senders);
+        print_change(json_array_get(changes, i - 1));
         fputs(i > 1 ? "\n" : "", stdout);
     }
 
-    json_decref(senders);
     json_decref(answer);
     return command_flush_stdout(self->program, EX_OK);
 }

@@ -19,11 +19,11 @@
 #include "conf/base/parser.h"
 #include "conf/base/sender.h"
 #include "conf/base/value.h"
+#include "conf/check/name_fit.h"
 #include "conf/check/typed_name.h"
 #include "shm/monitor/senders/title.h"
 #include "tools/slotshare/changes/override_list.h"
 #include "tools/slotshare/changes/stops.h"
-#include "tools/slotshare/changes/written_senders.h"
 #include "tools/slotshare/host/bridge_change.h"
 #include "tools/slotshare/host/config_file.h"
 #include "tools/slotshare/limits/ineffective.h"
@@ -230,33 +230,33 @@ struct identity_text {
     char text[sizeof "," + SLOTSHARE_SENDER_MAX];
 };
 
-/* Return the identity by which a command names a stored sender. */
-static struct identity_text written_identity(const json_t *senders, const char *stored) {
-    const char *written = field_text(senders, stored);
-    const bool fits = *written != '\0' && strlen(written) <= SLOTSHARE_SENDER_MAX;
+/* Return the identity by which a command names a stored sender, in the spelling that was typed. */
+static struct identity_text written_identity(const struct typed_name *typed, const char *stored) {
     struct identity_text identity;
-
-    (void)stpcpy(stpcpy(identity.text, ","), fits ? written : stored);
+    (void)stpcpy(stpcpy(identity.text, ","), typed_name_spell_sender(typed, stored).text);
     return identity;
 }
 
-/* @param senders  a dictionary of written_senders.h */
+/* @param typed  a sender; NULL: none was typed */
 static void print_remaining_override(FILE *out, const struct bridge_client *client,
-                                     const struct conf_override *override, const json_t *senders) {
+                                     const struct conf_override *override,
+                                     const struct typed_name *typed) {
     char target[CONF_SECTION_TEXT];
-    const struct limit_title title = limit_title(conf_override_format_target(override, target));
-    print_line(out, "%s is still %s to %s; end that:",
-               written_senders_apply(senders, override->counter, title.text).text,
-               conf_override_is_back_off(override) ? "lowered" : "set",
-               text_format_limit(override->limit).text);
-
     struct name_parts parts;
     struct override_command command = {.names = override_names_to_clear(override, &parts)};
-    const struct identity_text identity =
-        written_identity(senders, sender_of_counter(override->counter).text);
-    if (counter_is_of_sender(override->counter)) {
+    struct identity_text identity;
+    const char *sender = NULL;
+
+    if (typed != NULL && counter_is_of_sender(override->counter)) {
+        identity = written_identity(typed, sender_of_counter(override->counter).text);
         command.names.binding = identity.text;
+        sender = identity.text + strlen(",");
     }
+
+    print_line(out, "%s is still %s to %s; end that:",
+               limit_title_with_sender(conf_override_format_target(override, target), sender).text,
+               conf_override_is_back_off(override) ? "lowered" : "set",
+               text_format_limit(override->limit).text);
     stops_print_override_command(out, client, &command);
 }
 
@@ -273,7 +273,7 @@ static void print_if_of_typed_name(FILE *out, const struct settings *settings,
     const bool is_cleared_next = settings->is_also_host && other->scope == SLOTSHARE_SCOPE_DOMAIN &&
                                  other->option == CONF_OPEN && other->counter[0] == '\0';
     if (is_of_receiver && !is_cleared_next) {
-        print_remaining_override(out, &settings->client, other, /* senders = */ NULL);
+        print_remaining_override(out, &settings->client, other, /* typed = */ NULL);
     }
 }
 
@@ -329,12 +329,9 @@ static void print_reach_of_stop(const struct settings *settings,
                is_login ? "the login " : "", is_login ? typed.bare : settings->sender,
                text_day_and_time((int64_t) override->until).text);
     if (is_login && settings->senders.kinds < 2 && settings->senders.other_has_limit) {
-        json_t *senders = json_object();
-        written_senders_add(senders, settings->sender);
-        const struct identity_text other = written_identity(senders, typed.other);
+        const struct identity_text other = written_identity(&typed, typed.other);
         const struct override_command command = {
             .names.binding = other.text, .number = "0", .duration = settings->duration};
-        json_decref(senders);
 
         puts("mail of that name without a login goes on. To stop that, too:");
         stops_print_override_command(stdout, &settings->client, &command);
@@ -420,12 +417,9 @@ void override_print_rest_of_sender(const struct settings *settings, const struct
     }
 
     suggest_limits_if_refused(settings, status);
-    json_t *senders = json_object();
-    written_senders_add(senders, settings->sender);
     for (uint32_t i = 0; i < left.others.overrides; i++) {
-        print_remaining_override(out, client, &left.others.override[i], senders);
+        print_remaining_override(out, client, &left.others.override[i], typed);
     }
-    json_decref(senders);
 
     relays_print_pauses(client, out);
     sender_overrides_free(&left);
