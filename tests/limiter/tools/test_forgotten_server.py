@@ -109,18 +109,25 @@ class Haraka(Case):
         host = json.loads(text)["hosts"][0]
         return status, [way["name"] for way in host["ways"]], [gap.get("command", gap["text"]) for gap in host["gaps"]]
 
+    @staticmethod
+    def start_plugin():
+        Path(f"{USUAL}/haraka-0123.json").touch()
+
     def test_a_pause_needs_the_plugin(self):
         self.run_as("node", "-c", self.folder)
         self.assertEqual(self.pause(), (FULL, ["Haraka"], ["slotshare haraka on"]))
         for question in ["status"], ["explain", "--domain", "far.example"]:
             self.assertIn("Haraka on this host is NOT under the limits", self.call(SLOTSHARE, *question)[1])
         self.write("config/plugins", "site\nslotshare\n")
+        self.assertEqual(self.pause()[0], FULL, "it is not yet restarted")
+        self.start_plugin()
         self.assertEqual(self.pause(), (0, ["Haraka"], []))
 
     def test_one_of_two_lacks_the_plugin(self):
         os.makedirs(self.path("second/config"))
         self.write("second/config/plugins", "slotshare\n")
         self.run_as("node", "--configs=second")
+        self.start_plugin()
         self.assertEqual(self.pause()[0], 0)
         self.run_as("MainThread", "-c", ".")
         self.assertEqual(self.pause()[0], FULL)
@@ -129,13 +136,14 @@ class Haraka(Case):
         shutil.rmtree(self.path("config"))
         self.run_as("Haraka")
         self.assertEqual(self.pause(), (FULL, ["Haraka"], ["slotshare haraka on"]))
-        Path(f"{USUAL}/haraka-0123.json").touch()
+        self.start_plugin()
         self.assertEqual(self.pause()[0], 0)
 
     def test_it_is_asked_for_its_routes(self):
         self.write("config/plugins", "site\nslotshare\n")
         self.write("plugins/site.js", "exports.hook_get_mx = next => next(OK, 'smtp.relay.example');")
         self.run_as("node", "-c", self.folder)
+        self.start_plugin()
         self.assertIn("has the hook get_mx", self.pause("*.far.example")[2][0])
 
     def test_other_programs_are_no_haraka(self):

@@ -2,6 +2,7 @@
 /* Find a Haraka that runs without the plugin (server_probe.h). npm installs it in any folder, so
  * only its process shows that the host has one. */
 #include <dirent.h>
+#include <errno.h>
 #include <fnmatch.h>
 #include <limits.h>
 #include <stdio.h>
@@ -57,7 +58,7 @@ static void find_list_of_plugins(pid_t pid, char path[PATH_MAX]) {
 static bool plugin_has_run(void) {
     DIR *directory = opendir(USUAL_DIRECTORY);
     if (directory == NULL) {
-        return false;
+        return errno == EACCES;
     }
 
     const struct dirent *entry = readdir(directory);
@@ -76,10 +77,11 @@ static bool is_haraka_without_plugin(pid_t pid, const void *unused) {
     }
 
     find_list_of_plugins(pid, list);
-    if (probe_count_lines(list, "*") == 0) { /* the folder is unknown, or hidden from the caller */
-        return !plugin_has_run();
+    const bool has_list = probe_count_lines(list, "*") > 0; /* the folder can be hidden */
+    if (has_list && probe_count_lines(list, "*slotshare*") == 0) {
+        return true;
     }
-    return probe_count_lines(list, "*slotshare*") == 0;
+    return !plugin_has_run(); /* Haraka reads its list only at its start */
 }
 
 static bool look(struct server_state *out) {
