@@ -100,6 +100,11 @@ class Mail(SendersCase):
         self.assertRegex(self.answer({"name": "limit:far", "queued": 60, "pace": 1}),
                          "^far.example: mail is queued.*; 60 queued under .limit .far.., empty in about 1h")
 
+    def test_the_time_of_a_senders_queue_is_the_least(self):
+        self.begin('[limit "each"]\ncount_per = sender\nmessage_rate = 9/1s\n')
+        self.assertRegex(self.answer({"name": "limit:each,sender:bob", "queued": 60, "pace": 1}, about=("--sender", "bob")),
+                         "empty in 1h.* at the earliest")
+
     def test_a_problem_of_the_host_comes_before_the_room(self):
         self.make_segment(FAR)
         for fields, problem in (({"untried": 1, "untried_stuck_s": 70}, "is stuck"), ({"time": 1}, "hangs"),
