@@ -70,7 +70,7 @@ static void write_held_mail(FILE *out, const struct held_mail *held, bool has_wa
     if (held->messages == 0) {
         fputs(
             "no mail is reported to wait for a limit or pause of this sender; mail that waits for "
-            "a receiver is in 'slotshare status'",
+            "a receiver, or for a pause of its envelope sender, is in 'slotshare status'",
             out);
         return;
     }

@@ -333,10 +333,11 @@ static json_t *remark_json(const struct sender_survey *survey, const struct cand
         return json_string("no mail of this name is known to count now");
     }
     if (*candidate->envelope != '\0') {
-        return json_string("no mail of this name counts now: it has sent none lately, is misspelt, "
-                           "or its mail counts for another login or a local user");
+        return json_string(
+            "no mail of this name counts now: none has left lately, or it is misspelt, "
+            "or its mail counts for another login or a local user");
     }
-    return json_string("no mail of this name counts now: it has sent none lately, or is misspelt");
+    return json_string("no mail of this name counts now: none has left lately, or it is misspelt");
 }
 
 /* Return whether the counter of one sender is raised or lowered. */
