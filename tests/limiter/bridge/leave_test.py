@@ -55,7 +55,7 @@ class Leave(Case):
         second.start(found=False)
         send(relays[1], 5)
         send(relays[0], 20)
-        self.assertIn("OK", second.ask("status")[1])
+        self.assertEqual(second.ask("status", "--check")[0], 0)
 
         second.kill()
         self.add(second, first.invite())
