@@ -131,7 +131,8 @@ class Pauses(Case):
             text = "".join(one.get_content().split("Also at present:")[0] for one in self.take_mail())
             self.assertEqual(text.count("PAUSED: --from uid:4242; by pause_when: within an hour, 170 recipients were unknown, and 30 "
                                         "accepted; to end the pause: slotshare resume --from uid:4242"), 1, text)
-            self.assertIn("results  in the last hour, or since a restart, 180 recipients were accepted, and 20 rejected; at least 20 of those do not exist\n",
+            self.assertIn("results  in the last hour, or since a restart, 180 recipients were accepted, and 20 rejected; "
+                          "at least 20 of those do not exist\n",
                           self.node.ask("sender", "news")[1])
 
         self.end_of_alarms()
