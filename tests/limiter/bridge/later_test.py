@@ -86,7 +86,8 @@ class Later(unittest.TestCase):
             os.rmdir(self.obstacle)
             waiting.join()
             self.assertEqual(said[0][0], 0, said)
-            self.assertIn("epoch 3", said[0][1])
+            self.assertIn("committed on all hosts", said[0][1])
+            self.assertEqual(self.victim.status()["epoch"], 3, "it has waited for its own file, and not for the first")
             self.finish(3, 9)
 
     def test_what_an_operator_lowers_does_not_wait(self):

@@ -49,7 +49,7 @@ class Mail(SendersCase):
         sender, far = {"name": "limit:each,sender:mallory", "queued": 50}, {"name": "limit:far", "queued": 5}
         self.assertNotIn("sender", self.answer(sender))
         self.assertNotIn("sender", self.answer(sender, far))
-        self.assertRegex(self.answer(sender, far | {"held_by_senders": 5}), "a sender's mail WAITS.*mallory is full")
+        self.assertRegex(self.answer(sender, far | {"held_by_senders": 5}), "a sender's mail WAITS.*mallory may be full")
         self.assertIn("a sender's mail WAITS", self.answer(sender, far | {"held_by_senders": 5}, about=("far",)))
 
     def test_a_sender_with_room_can_wait_for_a_receiver(self):
