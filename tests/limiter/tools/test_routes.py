@@ -91,12 +91,17 @@ class Postfix(RoutesCase):
 
     def test_a_pattern_means_a_domain_with_its_own_relay(self):
         self.environment["relayhost"] = ""
-        self.table({"sub.far.example": "smtp:[own.example]", "in.near.example": "smtp:[inner.example]"})
-        self.environment["relay_domains"] = "in.near.example"
+        self.table({"sub.far.example": "smtp:[own.example]"})
         self.assertIn("the mail for sub.far.example through own.example", " ".join(self.type("pause --to *.far.example", FULL).split()))
         self.type("pause --to *.near.example")
         self.type("pause --to own.example")
         self.type("pause --to *.far.example")
+
+    def test_a_rule_spells_out_a_domain_of_a_paused_pattern(self):
+        self.environment |= {"relayhost": "", "transport_maps": f"regexp:{self.path('rules')}"}
+        for pattern in r"/@b\.far\.example$/", r"/^.*@(a|b)\.far\.example$/", r"/@(a\.example|b\.far\.example)$/":
+            self.write("rules", f"{pattern} smtp:[own.example]\n")
+            self.assertIn("far.example through own.example", " ".join(self.type("pause --to *.far.example", FULL).split()))
 
     def test_a_domain_that_is_its_own_next_hop_is_no_relay(self):
         self.environment["relayhost"] = ""

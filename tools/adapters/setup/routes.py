@@ -21,7 +21,7 @@ class Hop(TypedDict, total=False):
     is_host: bool  # it is used without a look-up of MX hosts
     is_direct: bool  # it is no relay, but a recipients' domain that bypasses the usual one
     only_for: str  # the recipients that take it, in words; absent: any of the domain
-    domains: list[str]  # in a survey: other people's domains whose own route it is
+    domains: list[str]  # in a survey: those whose own route it is
     is_uncertain: bool  # the domain may have no such recipient
 
 

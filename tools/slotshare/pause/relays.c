@@ -199,7 +199,7 @@ static bool holds_on_any_route(const json_t *way, const struct pause_target *tar
            (pause_names_relay(way, target) || json_is_true(ask_whether_hosts_are_domains(target)));
 }
 
-/* In a child. Print the MX hosts of a domain, or nothing if the DNS does not tell. */
+/* In a child. Print the MX hosts that the DNS gives for a domain. */
 static int print_mx_hosts(const void *domain) {
     struct mx_list mx = {0};
     json_t *hosts = json_array();
@@ -209,61 +209,69 @@ static int print_mx_hosts(const void *domain) {
     for (size_t i = 0; i < mx.count; i++) {
         (void)json_array_append_new(hosts, json_string(mx.host[i].name));
     }
-    if (status == EX_OK || status == EX_NOHOST) {
-        (void)json_dumpfd(hosts, STDOUT_FILENO, 0);
-    }
+    (void)json_dumpfd(hosts, STDOUT_FILENO, 0);
     json_decref(hosts);
     free(mx.host);
     return status;
 }
 
-/* Return whether a pause means the mail for a domain, by its name or by an MX host.
- * @return true or false; NULL: the DNS does not tell */
-static const json_t *ask_whether_pause_means(const struct pause_target *target,
-                                             const char *domain) {
-    if (pause_target_covers(target, domain)) {
-        return json_true();
+static bool pause_has_mx_host_of(const struct pause_target *target, const char *domain) {
+    static json_t *known; /* the hosts, by domain */
+    if (known == NULL) {
+        known = json_object();
+    }
+    if (json_object_get(known, domain) == NULL) {
+        (void)json_object_set_new(known, domain, server_query("the DNS", print_mx_hosts, domain));
     }
 
-    json_t *hosts = server_query("the DNS", print_mx_hosts, domain);
-    if (hosts == NULL) { /* a typed name is far more often a domain than an MX host */
-        return pause_target_has_kind(target, SUBJECT_DOMAIN) ? json_false() : NULL;
-    }
-
-    bool is_meant = false;
+    const json_t *hosts = json_object_get(known, domain);
     for (size_t i = 0; i < json_array_size(hosts); i++) {
-        is_meant |= pause_target_covers(target, json_string_value(json_array_get(hosts, i)));
+        if (pause_target_covers(target, json_string_value(json_array_get(hosts, i)))) {
+            return true;
+        }
     }
-    json_decref(hosts);
-    return json_boolean(is_meant);
+    return false;
+}
+
+/* Return the first of these domains that a pause means; NULL: there is none. */
+static const char *find_paused_domain(const struct pause_target *target, const json_t *domains,
+                                      bool asks_dns) {
+    for (size_t i = 0; i < json_array_size(domains); i++) {
+        const char *domain = json_string_value(json_array_get(domains, i));
+        if (pause_target_covers(target, domain) ||
+            (asks_dns && pause_has_mx_host_of(target, domain))) {
+            return domain;
+        }
+    }
+    return NULL;
 }
 
 /* A pause of a provider, an MX host or a pattern also means domains that it does not name. Append
- * the gap of the first of those that has a relay of its own. */
+ * the gap of the first of those that has a relay of its own. A relay with hundreds of domains is a
+ * server for hosted ones, and the DNS would take too long for them. */
 static void judge_routed_domains(const struct bridge_client *client, const json_t *way,
                                  const struct receiver_pauses *pauses,
                                  const struct receiver_pause *pause) {
+    enum { LOOKUPS_MAX = 25 };
     const json_t *hops = json_object_get(routes_survey(field_text(way, "name")), "next_hops");
+    size_t lookups = 0;
     size_t i;
     const json_t *hop;
 
     json_array_foreach(hops, i, hop) {
         const json_t *domains = json_object_get(hop, "domains");
         const char *relay = field_text(hop, "name");
+        if (any_pause_holds(pauses, relay)) {
+            continue;
+        }
 
-        for (size_t k = 0; k < json_array_size(domains) && !any_pause_holds(pauses, relay); k++) {
-            const char *domain = json_string_value(json_array_get(domains, k));
-            const json_t *is_meant = ask_whether_pause_means(&pause->target, domain);
-            if (json_is_false(is_meant)) {
-                continue;
-            }
-
-            answer_add_remark(pause->gaps, is_meant != NULL ? GAP_RELAY : GAP_NO_ANSWER,
-                              answer_pause_command(client, PAUSE_TO, relay),
-                              "%s sends the mail for %s through %s%s. To pause all mail through "
+        lookups += json_array_size(domains);
+        const char *domain = find_paused_domain(&pause->target, domains, lookups <= LOOKUPS_MAX);
+        if (domain != NULL) {
+            answer_add_remark(pause->gaps, GAP_RELAY, answer_pause_command(client, PAUSE_TO, relay),
+                              "%s sends the mail for %s through %s. To pause all mail through "
                               "that relay",
-                              field_text(way, "name"), domain, relay,
-                              is_meant != NULL ? "" : ", and the DNS has not said whose it is");
+                              field_text(way, "name"), domain, relay);
             return;
         }
     }

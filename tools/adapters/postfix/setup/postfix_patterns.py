@@ -15,6 +15,7 @@ ANYTHING = r"\^?\(?\.[*+]?\)?"
 OF_DOMAINS = re.compile(rf"({ANYTHING})?@[^@|]*"  # such as ^.*@a\.example$
                         rf"|({ANYTHING})?[\w-]*(\\\.[\w-]+)*\$?"  # such as \.example$, or .*
                         r"|\^[\w-]+(\\\.[\w-]+)+\$")  # a bare domain, which no address matches
+SPELLED_DOMAINS = re.compile(r"@(?=[\w(])([\w.-]*)(?:\(([\w.|-]+)\)([\w.-]*))?\$?$")
 BEGINNING_OF_DOMAIN = re.compile(r"@((?:(?:[\w-]|\\\.)(?![?*{]))*)")
 
 
@@ -33,6 +34,13 @@ class Pattern(NamedTuple):
 
         local_part, at, domain = text.rpartition("@")
         return bool(OF_DOMAINS.fullmatch(local_part + at + re.sub(GROUP, "x", domain)))
+
+    def domains(self) -> list[str]:
+        """Return the domains that it spells out after its "@", with at most one choice, as in @(one|two)\\.example$."""
+        found = SPELLED_DOMAINS.search(self.plain_text().replace("\\.", "."))
+        if not found or self.is_negated:
+            return []
+        return [found[1] + choice + (found[3] or "") for choice in (found[2] or "").split("|")]
 
     def can_match(self, domain: str) -> bool:
         beginnings = [text.replace("\\", "") for text in BEGINNING_OF_DOMAIN.findall(self.plain_text())]

@@ -333,15 +333,15 @@ class Router:
     # ---- all next hops ----
 
     def relays_of_domains(self, entries: dict[str, str]) -> list[Hop]:
-        """The MX host of a domain in relay_domains is this host, so the route of such a domain bypasses no other receiver."""
-        relayed = {key: entry for key, entry in entries.items() if not re.search("[@*]", key) and parse_entry(entry).relays}
-        inbound = set(self.members("relay_domains", list(relayed)))
-
+        """Return first those with the fewest domains."""
+        of_rules = {domain: rule.result for rule in reversed(self.list_rules("transport_maps")) for domain in rule.patterns[-1].domains()}
         domains: dict[str, list[str]] = {}  # by entry
-        for key, entry in relayed.items():
-            if key not in inbound:
+        for key, entry in (of_rules | entries).items():
+            if not re.search("[@*]", key) and fixed_relays(parse_entry(entry).relays):
                 domains.setdefault(entry, []).append("any" * key.startswith(".") + key)
-        return [parse_entry(entry).relays[0] | Hop(domains=sorted(names)) for entry, names in domains.items()]
+
+        hops = [parse_entry(entry).relays[0] | Hop(domains=sorted(names)) for entry, names in domains.items()]
+        return sorted(hops, key=lambda hop: len(hop["domains"]))
 
     def survey(self) -> Survey:
         entries, is_complete = self.list_entries("transport_maps")
