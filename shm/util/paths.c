@@ -54,3 +54,18 @@ void path_beside_segment(const char *segment, const char *ending, char out[PATH_
 
     (void)snprintf(out, PATH_MAX, "%.*s.%s", stem_length, segment, ending);
 }
+
+unsigned long long read_proc_pid_stat(pid_t pid, enum proc_stat_field wanted) {
+    enum { NAME_FIELD = 2 };
+    char text[1024];
+    if (!read_proc_pid_file(pid, "stat", text, sizeof text)) {
+        return 0;
+    }
+
+    /* The program's name can have blanks, so count the fields from its closing parenthesis. */
+    const char *field = strrchr(text, ')');
+    for (int i = NAME_FIELD; i < (int)wanted && field != NULL; i++) {
+        field = strchr(field + 1, ' ');
+    }
+    return field != NULL ? strtoull(field, NULL, 10) : 0;
+}

@@ -96,6 +96,12 @@ json_t *text_json_if_nonempty(const char *in);
 /** Read the beginning of a file in /proc/PID. @return false: the process has ended */
 bool read_proc_pid_file(pid_t pid, const char *name, char *out, size_t size);
 
+/** Fields of /proc/PID/stat, by their numbers in proc(5). A time is in ticks since the boot. */
+enum proc_stat_field { PROC_STAT_PARENT = 4, PROC_STAT_START_TIME = 22 };
+
+/** @return 0: unknown */
+unsigned long long read_proc_pid_stat(pid_t pid, enum proc_stat_field wanted);
+
 /** Read a link in /proc/PID/fd, as readlinkat() does. @return the inode; 0: it is no socket */
 uint32_t read_socket_inode_link(int directory, const char *path);
 

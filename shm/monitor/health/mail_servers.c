@@ -2,9 +2,12 @@
 /* Check that the mail servers run, and that they run with their parts of slotshare (host.h). The
  * probes of their adapters find the facts (server_probe.h). */
 #include <dirent.h>
+#include <errno.h>
 #include <fnmatch.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/socket.h>
+#include <sys/un.h>
 #include <unistd.h>
 
 #include "base/macros.h"
@@ -217,6 +220,22 @@ pid_t host_find_process(const char *name) {
     return probe_find_process(matches_pattern, &(struct process_pattern){"", name, ANY_ARGUMENT});
 }
 
+/* The service can run in another PID namespace, or with another socket. So it counts as stopped
+ * only if neither its process nor its usual socket is there. */
+bool probe_socket_service_is_stopped(void) {
+    const struct sockaddr_un address = {.sun_family = AF_UNIX,
+                                        .sun_path = USUAL_DIRECTORY "socket"};
+    if (!host_lacks_process("slotshare-sock*", ANY_ARGUMENT)) {
+        return false;
+    }
+
+    const int fd = socket(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
+    const bool is_stopped = connect(fd, (const struct sockaddr *)&address, sizeof address) != 0 &&
+                            (errno == ENOENT || errno == ECONNREFUSED);
+    (void)close(fd);
+    return is_stopped;
+}
+
 /* ---- problems ---- */
 
 static void add_stopped_server(const struct snapshot *snapshot, const struct server_probe *probe,
@@ -284,19 +303,19 @@ static void add_fault(const struct server_probe *probe, const struct server_faul
 static void check_server(const struct snapshot *snapshot, const struct server_probe *probe,
                          struct problem_list *out) {
     struct server_state server;
-    if (probe->daemon == NULL || !probe->look(&server)) {
+    if (!probe->look(&server)) {
         return;
     }
 
     if (!server.is_on) {
-        if (should_use_limits_but_does_not(snapshot) && can_see_all_processes() &&
-            probe->seems_forgotten(snapshot->segment.stat.clustered)) {
+        if (probe->seems_forgotten != NULL && should_use_limits_but_does_not(snapshot) &&
+            can_see_all_processes() && probe->seems_forgotten(snapshot->segment.stat.clustered)) {
             add_forgotten_server(probe, out);
         }
         return;
     }
 
-    if (host_lacks_process(probe->daemon, ANY_ARGUMENT)) {
+    if (probe->daemon != NULL && host_lacks_process(probe->daemon, ANY_ARGUMENT)) {
         add_stopped_server(snapshot, probe, server.program, out);
     }
     if (server.fault.what != NULL) {

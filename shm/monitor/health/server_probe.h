@@ -44,11 +44,11 @@ struct server_probe {
     const char *start_arguments; /**< of its program, on a host without systemd */
     const char *users[2];        /**< that make its connections */
 
-    /** Without a `daemon`, this finds only a server that runs, and only for the ways of sending.
+    /** Without a `daemon`, this finds only a server that runs.
      * @return false: the host shows no such server */
     bool (*look)(struct server_state *out);
 
-    /** Return whether a server that is not on shows signs that it should be. */
+    /** Return whether a server that is not on shows signs that it should be; can be NULL. */
     bool (*seems_forgotten)(bool is_member);
 };
 
@@ -63,6 +63,9 @@ const struct server_probe *probe_named(const char *server);
 
 /** @return the first process that matches; 0: there is none; -1: unknown */
 pid_t probe_find_process(bool (*matches)(pid_t pid, const void *wanted), const void *wanted);
+
+/** Return whether slotshare-socket certainly does not run. */
+bool probe_socket_service_is_stopped(void);
 
 /** @return false and errno */
 bool probe_exists(const char *path);

@@ -102,6 +102,7 @@ class Haraka(Case):
         process = self.start("env", "-C", self.folder, "bash", "-c", f'exec -a {name} ./{name} "$@"', "-",
                              self.write(script, "read line"), *arguments, stdin=subprocess.PIPE)
         eventually("it runs", lambda: Path(f"/proc/{process.pid}/comm").read_text() == f"{name}\n")
+        return process.pid
 
     def pause(self, name="far.example"):
         """Return the exit status, the ways, and the command or else the text of each gap."""
@@ -110,40 +111,41 @@ class Haraka(Case):
         return status, [way["name"] for way in host["ways"]], [gap.get("command", gap["text"]) for gap in host["gaps"]]
 
     @staticmethod
-    def start_plugin():
-        Path(f"{USUAL}/haraka-0123.json").touch()
+    def start_plugin(pid, folder="0123"):
+        started = Path(f"/proc/{pid}/stat").read_text().split()[21]
+        Path(f"{USUAL}/haraka-{folder}.json").write_text(f'{{"started": {started}}}')
 
     def test_a_pause_needs_the_plugin(self):
-        self.run_as("node", "-c", self.folder)
+        pid = self.run_as("node", "-c", self.folder)
         self.assertEqual(self.pause(), (FULL, ["Haraka"], ["slotshare haraka on"]))
         for question in ["status"], ["explain", "--domain", "far.example"]:
             self.assertIn("Haraka on this host is NOT under the limits", self.call(SLOTSHARE, *question)[1])
         self.write("config/plugins", "site\nslotshare\n")
-        self.assertEqual(self.pause()[0], FULL, "it is not yet restarted")
-        self.start_plugin()
+        self.start_plugin(1)
+        self.assertEqual(self.pause()[0], FULL, "the report is of an earlier start")
+        self.start_plugin(pid)
         self.assertEqual(self.pause(), (0, ["Haraka"], []))
 
     def test_one_of_two_lacks_the_plugin(self):
-        os.makedirs(self.path("second/config"))
-        self.write("second/config/plugins", "slotshare\n")
-        self.run_as("node", "--configs=second")
-        self.start_plugin()
+        first = self.run_as("Haraka")
+        self.start_plugin(first)
         self.assertEqual(self.pause()[0], 0)
-        self.run_as("MainThread", "-c", ".")
+        second = self.run_as("MainThread", "-c", ".")
         self.assertEqual(self.pause()[0], FULL)
-
-    def test_without_its_folder_the_report_of_the_plugin_counts(self):
-        shutil.rmtree(self.path("config"))
-        self.run_as("Haraka")
-        self.assertEqual(self.pause(), (FULL, ["Haraka"], ["slotshare haraka on"]))
-        self.start_plugin()
+        self.start_plugin(second, folder="4567")
         self.assertEqual(self.pause()[0], 0)
+
+    def test_the_plugin_needs_the_socket_service(self):
+        pid = self.run_as("node", "-c", self.folder)
+        self.assertNotIn("slotshare-socket", self.call(SLOTSHARE, "status")[1])
+        self.start_plugin(pid)
+        for question in ["status"], ["explain", "--domain", "far.example"]:
+            self.assertIn("slotshare-socket does not answer Haraka", self.call(SLOTSHARE, *question)[1])
 
     def test_it_is_asked_for_its_routes(self):
         self.write("config/plugins", "site\nslotshare\n")
         self.write("plugins/site.js", "exports.hook_get_mx = next => next(OK, 'smtp.relay.example');")
-        self.run_as("node", "-c", self.folder)
-        self.start_plugin()
+        self.start_plugin(self.run_as("node", "-c", self.folder))
         self.assertIn("has the hook get_mx", self.pause("*.far.example")[2][0])
 
     def test_other_programs_are_no_haraka(self):

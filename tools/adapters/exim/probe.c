@@ -1,11 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /* Find an Exim that runs without its adapter (server_probe.h). It needs slotshare's lines in each
  * SMTP transport, which no process shows, and slotshare-socket. */
-#include <errno.h>
 #include <stdio.h>
-#include <sys/socket.h>
-#include <sys/un.h>
-#include <unistd.h>
 
 #include "shm/monitor/health/server_probe.h"
 
@@ -36,22 +32,6 @@ static bool is_on(const char *program) {
     return probe_exists(drop_in) || probe_exists("/var/lib/slotshare-exim-group");
 }
 
-/* The service can run in another PID namespace, or with another socket. So it counts as stopped
- * only if neither its process nor its usual socket is there. */
-static bool socket_service_is_stopped(void) {
-    const struct sockaddr_un address = {.sun_family = AF_UNIX,
-                                        .sun_path = USUAL_DIRECTORY "socket"};
-    if (!host_lacks_process("slotshare-sock*", ANY_ARGUMENT)) {
-        return false;
-    }
-
-    const int fd = socket(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
-    const bool is_stopped = connect(fd, (const struct sockaddr *)&address, sizeof address) != 0 &&
-                            (errno == ENOENT || errno == ECONNREFUSED);
-    (void)close(fd);
-    return is_stopped;
-}
-
 /* Return how many of Exim's SMTP transports use slotshare. Only `exim on` includes our own
  * files, so only then can they be counted. A setup by hand may leave transports out, so all
  * count as limited if it mentions slotshare. */
@@ -69,7 +49,7 @@ static struct server_fault find_fault(int transports, int limited) {
     if (transports > 0 && limited == 0) {
         fault.what = "Exim runs without slotshare";
         fault.cost = "mail leaves without limits";
-    } else if (socket_service_is_stopped()) {
+    } else if (probe_socket_service_is_stopped()) {
         fault.what = "slotshare-socket does not answer Exim";
         fault.cost = "it defers all outgoing mail";
     } else if (limited < transports) {

@@ -6,6 +6,7 @@
  * without its two. If one is missing, hold all mail with public hooks alone.
  * A *report* beside the service's socket tells `slotshare haraka check` the result.
  */
+const cluster = require('node:cluster');
 const { createHash } = require('node:crypto');
 const fs = require('node:fs');
 const path = require('node:path');
@@ -72,13 +73,20 @@ function probe(plugin) {
     return { version, tested: TESTED, isUntested: isNewer(version, TESTED), missing };
 }
 
-/** Replace the report of this Haraka's folder. setup/haraka_report.py reads it. @param {Report} report @param {string} socket */
+/** Return when this Haraka's first process has started: field 22 of proc(5). Unlike its number, that is the same in each container. */
+function startTime() {
+    const stat = fs.readFileSync(`/proc/${cluster.isWorker ? process.ppid : 'self'}/stat`, 'latin1');
+    return Number(stat.slice(stat.lastIndexOf(')') + 2).split(' ')[19]);
+}
+
+/** Replace the report of this Haraka's folder. haraka_report.py and probe.c read it. @param {Report} report @param {string} socket */
 function publish(report, socket) {
     const name = createHash('sha256').update(fs.realpathSync(process.env.HARAKA ?? '.')).digest('hex').slice(0, 16);
     const file = path.join(path.dirname(socket), `haraka-${name}.json`);
     const fresh = `${file}.${process.pid}`;
     fs.rmSync(fresh, { force: true });
-    fs.writeFileSync(fresh, JSON.stringify(report), { flag: 'wx' }); // root must not follow a link that another user has made
+    fs.writeFileSync(fresh, JSON.stringify({ ...report, started: startTime() }),
+        { flag: 'wx' }); // root must not follow a link that another user has made
     fs.renameSync(fresh, file);
 }
 

@@ -33,35 +33,16 @@ bool process_is_beside_daemon(pid_t pid) {
     return exists;
 }
 
-/* @return when a process has started, in ticks since the boot; 0: unknown */
-static unsigned long long process_start_time(pid_t pid) {
-    enum { FIELDS_AFTER_NAME = 20 }; /* in proc(5), comm is field 2, and starttime 22 */
-    char text[1024];
-    if (!read_proc_pid_file(pid, "stat", text, sizeof text)) {
-        return 0;
-    }
-
-    /* The program's name can have blanks, so count the fields from its closing parenthesis. */
-    const char *field = strrchr(text, ')');
-    for (int i = 0; i < FIELDS_AFTER_NAME; i++) {
-        if (field == NULL) {
-            return 0;
-        }
-        field = strchr(field + 1, ' ');
-    }
-    return field != NULL ? strtoull(field, NULL, 10) : 0;
-}
-
 bool process_may_predate_service(const struct service *service, const struct part *part) {
     enum { LONG_DELIVERY_MS = 10 * 60 * 1000 };
     static unsigned long long service_started;
-    const unsigned long long started = process_start_time(part->parent);
+    const unsigned long long started = read_proc_pid_stat(part->parent, PROC_STAT_START_TIME);
     if (started == 0) {
         return part->recipients == 0 && service_clock() - service->started_at < LONG_DELIVERY_MS;
     }
 
     if (service_started == 0) {
-        service_started = process_start_time(getpid());
+        service_started = read_proc_pid_stat(getpid(), PROC_STAT_START_TIME);
     }
     return started < service_started;
 }

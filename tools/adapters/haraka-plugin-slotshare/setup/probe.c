@@ -1,14 +1,15 @@
 /* SPDX-License-Identifier: MIT */
-/* Find a Haraka that runs without the plugin (server_probe.h). npm installs it in any folder, so
- * only its process shows that the host has one. */
+/* Find a Haraka that runs without the plugin, or without slotshare-socket (server_probe.h). npm
+ * installs it in any folder, so only its process shows that the host has one. */
 #include <dirent.h>
 #include <errno.h>
+#include <fcntl.h>
 #include <fnmatch.h>
-#include <limits.h>
-#include <stdio.h>
 #include <string.h>
+#include <unistd.h>
 
 #include "shm/monitor/health/server_probe.h"
+#include "shm/util/json_fields.h"
 #include "shm/util/text.h"
 
 /* The plugin process_title replaces the name and the arguments. From version 24 on, Node gives its
@@ -25,63 +26,46 @@ static bool is_haraka(pid_t pid, const void *unused) {
     return fnmatch("Haraka*", name, 0) == 0 && host_process_matches(pid, "*", "Haraka*");
 }
 
-/* Return the argument of -c; ".": there is none. @param words  ends with an empty one */
-static const char *folder_in_arguments(const char *words) {
-    static const char long_form[] = "--configs=";
-    const char *previous = "";
-
-    for (const char *word = words; *word != '\0'; word += strlen(word) + 1) {
-        if (strcmp(previous, "-c") == 0 || strcmp(previous, "--configs") == 0) {
-            return word;
-        }
-        if (strncmp(word, long_form, strlen(long_form)) == 0) {
-            return word + strlen(long_form);
-        }
-        previous = word;
+/* Return whether a report is from the Haraka that has this process, or may be. */
+static bool is_report_of(int directory, const char *name, pid_t pid) {
+    const int fd = openat(directory, name, O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC);
+    if (fd < 0) {
+        return errno == EACCES;
     }
-    return ".";
+
+    json_t *report = json_loadfd(fd, 0, NULL);
+    const unsigned long long started = (unsigned long long)field_number(report, "started");
+    json_decref(report);
+    (void)close(fd);
+
+    const pid_t parent = (pid_t)read_proc_pid_stat(pid, PROC_STAT_PARENT);
+    return started != 0 && (started == read_proc_pid_stat(pid, PROC_STAT_START_TIME) ||
+                            started == read_proc_pid_stat(parent, PROC_STAT_START_TIME));
 }
 
-static void find_list_of_plugins(pid_t pid, char path[PATH_MAX]) {
-    char words[1024] = "";
-    (void)read_proc_pid_file(pid, "cmdline", words, sizeof words - 1);
-
-    const char *folder = folder_in_arguments(words);
-    if (*folder == '/') {
-        (void)snprintf(path, PATH_MAX, "%s/config/plugins", folder);
-    } else {
-        (void)snprintf(path, PATH_MAX, "/proc/%d/cwd/%s/config/plugins", (int)pid, folder);
-    }
-}
-
-/* At its start, the plugin writes a report beside the socket (internals.js). */
-static bool plugin_has_run(void) {
+/* The plugin writes a report beside the socket, with the time at which its Haraka's first process
+ * has started (internals.js). config/plugins would show only what the next start will load. */
+static bool has_plugin(pid_t pid) {
     DIR *directory = opendir(USUAL_DIRECTORY);
     if (directory == NULL) {
         return errno == EACCES;
     }
 
-    const struct dirent *entry = readdir(directory);
-    while (entry != NULL && fnmatch("haraka-*.json", entry->d_name, 0) != 0) {
-        entry = readdir(directory);
+    bool has_report = false;
+    for (const struct dirent *entry; !has_report && (entry = readdir(directory)) != NULL;) {
+        has_report = fnmatch("haraka-*.json", entry->d_name, 0) == 0 &&
+                     is_report_of(dirfd(directory), entry->d_name, pid);
     }
-    const bool has_report = entry != NULL;
     (void)closedir(directory);
     return has_report;
 }
 
-static bool is_haraka_without_plugin(pid_t pid, const void *unused) {
-    char list[PATH_MAX];
-    if (!is_haraka(pid, unused)) {
-        return false;
-    }
+static bool is_haraka_with_plugin(pid_t pid, const void *unused) {
+    return is_haraka(pid, unused) && has_plugin(pid);
+}
 
-    find_list_of_plugins(pid, list);
-    const bool has_list = probe_count_lines(list, "*") > 0; /* the folder can be hidden */
-    if (has_list && probe_count_lines(list, "*slotshare*") == 0) {
-        return true;
-    }
-    return !plugin_has_run(); /* Haraka reads its list only at its start */
+static bool is_haraka_without_plugin(pid_t pid, const void *unused) {
+    return is_haraka(pid, unused) && !has_plugin(pid);
 }
 
 static bool look(struct server_state *out) {
@@ -90,7 +74,13 @@ static bool look(struct server_state *out) {
     }
 
     *out = (struct server_state){.program = "haraka",
+                                 .is_on = probe_find_process(is_haraka_with_plugin, NULL) > 0,
                                  .obeys = probe_find_process(is_haraka_without_plugin, NULL) <= 0};
+    if (out->is_on && probe_socket_service_is_stopped()) {
+        out->fault = (struct server_fault){.what = "slotshare-socket does not answer Haraka",
+                                           .cost = "all its outgoing mail waits",
+                                           .level = PROBLEM_CRITICAL};
+    }
     return true;
 }
 
