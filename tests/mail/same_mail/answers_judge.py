@@ -294,7 +294,11 @@ class Judge:
         return view
 
     def is_counted_by_name(self):
-        return self.setup.kind != "source address" and self.setup.sees_its_name
+        """Under the connections of [global], Exim's smarthost takes the place of the domain: see tools/lib/smarthost.h."""
+        setup = self.setup
+        is_global = (setup.kind, setup.counts, setup.measure) == ("receiver", "apart", "connections")
+        has_smarthost = setup.server == "exim-light" and setup.route != "direct"
+        return setup.kind != "source address" and setup.sees_its_name and not (is_global and has_smarthost)
 
     def search_is_true(self, page, name, typed=""):
         """It never denies that mail waits, and it finds what is used under the name by which the limit counts."""
