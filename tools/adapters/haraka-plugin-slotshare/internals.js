@@ -6,7 +6,7 @@
  * without its two. If one is missing, hold all mail with public hooks alone.
  * A *report* beside the service's socket tells `slotshare haraka check` the result.
  */
-const cluster = require('node:cluster');
+const cluster = /** @type {{ isWorker: boolean }} */ (/** @type {unknown} */ (require('node:cluster')));
 const { createHash } = require('node:crypto');
 const fs = require('node:fs');
 const path = require('node:path');
