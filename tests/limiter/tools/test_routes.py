@@ -131,7 +131,8 @@ class Postfix(RoutesCase):
         harmless = (f"/^vip@near\\.example$/ {relay}", f"/^(ann@near\\.example|bob@near\\.example)$/ {relay}", f"# /^vip@/ {relay}",
                     f"/@(gmail|yahoo)\\.com$/ {relay}", f"/^[^@]+@near/ {relay}", f"/gmail\\.com/ {relay}", f"/^.*\\.ru$/ {relay}",
                     f"/@far\\./ smtp:\n/^(.*)@(.*)$/ {relay}", f"if /@near/\n/^vip@/ {relay}\nendif", "/^vip@far/ slow:",
-                    "/^list@far/ lmtp:[127.0.0.1]:8024", "/^noreply@/ discard:no. Thanks", f"/^gmail\\.com$/ {relay}")
+                    "/^list@far/ lmtp:[127.0.0.1]:8024", "/^noreply@/ discard:no. Thanks", f"/^gmail\\.com$/ {relay}",
+                    f"/yahoo(\\.[a-z]{{2,3}}){{1,2}}$/ {relay}")
         self.environment |= {"relayhost": "", "transport_maps": f"regexp:{self.path('rules')}"}
         for rules in *doubtful, *harmless:
             with self.subTest(rules):
@@ -212,7 +213,7 @@ class Postfix(RoutesCase):
         """postmap would fail, and only after a second."""
         self.table({}, "regexp:/map")
         self.assertEqual(self.defeated(PARTNER), "")
-        self.assertEqual(Path(self.path("runs")).read_text().count("postmap"), 1)
+        self.assertEqual(Path(self.path("runs")).read_text().count("postmap"), 2, "the usual route, and the large providers")
 
     def test_the_relay_of_other_mail_can_be_paused(self):
         self.table({"near.example": "smtp:[other.example]"})

@@ -14,6 +14,7 @@ GROUP = r"\([^()@]*\)"
 ANYTHING = r"\^?\(?\.[*+]?\)?"
 OF_DOMAINS = re.compile(rf"({ANYTHING})?@[^@|]*"  # such as ^.*@a\.example$
                         rf"|({ANYTHING})?[\w-]*(\\\.[\w-]+)*\$?"  # such as \.example$, or .*
+                        r"|([\w\[\]{},?*+-]|\\\.)+\$"  # an end that cannot reach the "@"
                         r"|\^[\w-]+(\\\.[\w-]+)+\$")  # a bare domain, which no address matches
 SPELLED_DOMAINS = re.compile(r"@(?=[\w(])([\w.-]*)(?:\(([\w.|-]+)\)([\w.-]*))?\$?$")
 BEGINNING_OF_DOMAIN = re.compile(r"@((?:(?:[\w-]|\\\.)(?![?*{]))*)")

@@ -18,6 +18,7 @@ import os
 import re
 from collections.abc import Callable, Iterable, Iterator
 
+import mailbox_domains
 import postfix_patterns
 import routes
 from routes import LOCAL_PART, UNLISTED, Hop, Route, Survey, hops_of
@@ -84,6 +85,17 @@ def route_of_some(entry: str, recipients: str, is_uncertain: bool) -> Route:
     if route.doubt or fixed_relays(route.relays) != list(route.relays):
         return Route(doubt=f"it routes {recipients} to {entry}")
     return Route([hop | Hop(only_for=recipients, is_uncertain=is_uncertain) for hop in route.relays])
+
+
+def group_by_relay(entries: dict[str, str]) -> list[Hop]:
+    """Return the relays of whole domains, first those with the fewest."""
+    domains: dict[str, list[str]] = {}  # by entry
+    for key, entry in sorted(entries.items()):
+        if not re.search("[@*]", key) and fixed_relays(parse_entry(entry).relays):
+            domains.setdefault(entry, []).append("any" * key.startswith(".") + key)
+
+    hops = [parse_entry(entry).relays[0] | Hop(domains=names) for entry, names in domains.items()]
+    return sorted(hops, key=lambda hop: len(hop["domains"]))
 
 
 class Router:
@@ -333,15 +345,12 @@ class Router:
     # ---- all next hops ----
 
     def relays_of_domains(self, entries: dict[str, str]) -> list[Hop]:
-        """Return first those with the fewest domains."""
+        """Those of the large providers come first. postmap tells their routes in any kind of table."""
+        keys = {domain: [LOCAL_PART + domain, domain] for domain in mailbox_domains.DOMAINS}
+        of_providers = self.first_entries("transport_maps", keys)
         of_rules = {domain: rule.result for rule in reversed(self.list_rules("transport_maps")) for domain in rule.patterns[-1].domains()}
-        domains: dict[str, list[str]] = {}  # by entry
-        for key, entry in (of_rules | entries).items():
-            if not re.search("[@*]", key) and fixed_relays(parse_entry(entry).relays):
-                domains.setdefault(entry, []).append("any" * key.startswith(".") + key)
-
-        hops = [parse_entry(entry).relays[0] | Hop(domains=sorted(names)) for entry, names in domains.items()]
-        return sorted(hops, key=lambda hop: len(hop["domains"]))
+        others = {key: entry for key, entry in (of_rules | entries).items() if key not in of_providers}
+        return group_by_relay(of_providers) + group_by_relay(others)
 
     def survey(self) -> Survey:
         entries, is_complete = self.list_entries("transport_maps")
