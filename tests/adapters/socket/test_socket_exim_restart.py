@@ -152,7 +152,8 @@ class RestartTest(Case):
             for _ in range(2):
                 service = serve()
                 for pid in *keepers, service.pid, *children(service):
-                    os.kill(pid, signal.SIGKILL)
+                    with contextlib.suppress(ProcessLookupError):  # a keeper without connections ends with its service
+                        os.kill(pid, signal.SIGKILL)
                 service.wait()
                 keepers = []
 

@@ -121,7 +121,7 @@ class Haraka(Case):
         for question in ["status"], ["explain", "--domain", "far.example"]:
             self.assertIn("Haraka on this host is NOT under the limits", self.call(SLOTSHARE, *question)[1])
         self.write("config/plugins", "site\nslotshare\n")
-        self.start_plugin(1)
+        Path(f"{USUAL}/haraka-0123.json").write_text('{"started": 1}')
         self.assertEqual(self.pause()[0], FULL, "the report is of an earlier start")
         self.start_plugin(pid)
         self.assertEqual(self.pause(), (0, ["Haraka"], []))
