@@ -294,11 +294,13 @@ class Judge:
         return view
 
     def is_counted_by_name(self):
+        return self.setup.kind != "source address" and self.setup.sees_its_name
+
+    def is_counted_as_smarthost(self):
         """Under the connections of [global], Exim's smarthost takes the place of the domain: see tools/lib/smarthost.h."""
         setup = self.setup
         is_global = (setup.kind, setup.counts, setup.measure) == ("receiver", "apart", "connections")
-        has_smarthost = setup.server == "exim-light" and setup.route != "direct"
-        return setup.kind != "source address" and setup.sees_its_name and not (is_global and has_smarthost)
+        return is_global and setup.server == "exim-light" and setup.route != "direct"
 
     def search_is_true(self, page, name, typed=""):
         """It never denies that mail waits, and it finds what is used under the name by which the limit counts."""
@@ -309,7 +311,8 @@ class Judge:
                 yield f"the mail waits, but {view.question} says: {view.headline}"
             self.take_commands(page, view, is_remedy=True)
             most = self.scene.measure.most
-            if self.setup.state in ("room", "full", "used up") and self.used() not in reading.figures(view.text, most):
+            has_usage = self.setup.state in ("room", "full", "used up") and not self.is_counted_as_smarthost()
+            if has_usage and self.used() not in reading.figures(view.text, most):
                 yield f"{self.used()} of {most} are used, but {view.question} does not show that: {view.headline}"
 
     def denial(self, view):
