@@ -2,6 +2,8 @@
 """What the plugin has found in Haraka at its last start: see internals.js, which writes the report."""
 from __future__ import annotations
 
+import contextlib
+import glob
 import hashlib
 import json
 import os
@@ -10,7 +12,7 @@ from typing import NamedTuple
 from haraka_gaps import read_ini
 from mailserver import read
 
-PARENT, START_TIME = 1, 19  # in stat_fields()
+START_TIME = 19  # among the fields after the program's name
 
 
 class Findings(NamedTuple):
@@ -27,24 +29,26 @@ def report_path(folder: str) -> str:
     return f"{os.path.dirname(socket_path(folder))}/haraka-{name}.json"
 
 
-def stat_fields(pid: str) -> list[str]:
-    """Return those of /proc/PID/stat after the program's name."""
-    return read(f"/proc/{pid}/stat").rpartition(")")[2].split()
+def start_times() -> set[str]:
+    """Return those of all processes, as field 22 of proc(5)."""
+    found = set()
+    for path in glob.glob("/proc/[0-9]*/stat"):
+        with contextlib.suppress(OSError, IndexError):  # it has just ended
+            found.add(read(path).rpartition(")")[2].split()[START_TIME])
+    return found
 
 
-def is_of_earlier_start(folder: str, pid: str) -> bool:
-    """Return whether the Haraka with this process has started without the plugin, after a start with it."""
+def is_of_earlier_start(folder: str) -> bool:
+    """Return whether the Haraka that has written the report has ended. One that runs has then started without the plugin."""
     try:
-        started = json.loads(read(report_path(folder)))["started"]
-        own = stat_fields(pid)
-        return str(started) not in (own[START_TIME], *stat_fields(own[PARENT])[START_TIME:START_TIME + 1])
-    except (OSError, ValueError, LookupError, TypeError):
+        return str(json.loads(read(report_path(folder)))["started"]) not in start_times()
+    except (OSError, ValueError, KeyError, TypeError):
         return False
 
 
-def findings(folder: str, pid: str) -> Findings:
-    """pid: a process of that Haraka"""
-    if is_of_earlier_start(folder, pid):
+def findings(folder: str) -> Findings:
+    """Only for a Haraka that runs."""
+    if is_of_earlier_start(folder):
         return Findings([f"the Haraka in {folder} has started without the plugin: restart it"], [])
 
     directory = os.path.dirname(socket_path(folder))
