@@ -2,6 +2,7 @@
 """Sites in which Postfix bounces a sender's mail: what the sender's limit counts of that, and what its pause holds."""
 
 import json
+import re
 import smtplib
 import time
 
@@ -38,6 +39,11 @@ def settled(t, messages):
     return sum(len(sent.recipients) for sent in messages) - t.missing(messages)
 
 
+def sent_or_bounced(t):
+    """Return the recipients that Postfix is done with. Those that it has only passed to a filter are left out."""
+    return set(re.findall(r"to=<(\S+)>, relay=(?!127\.).* status=(?:sent|bounced)", t.log()))
+
+
 def require_held(t, held):
     """All have had an attempt when they are deferred, and later mail has arrived."""
     if t.with_slotshare:
@@ -68,8 +74,9 @@ def dead_list(t, **settings):
         t.each("kill_slotshare")  # the next watcher knows the mail only from the reasons in the queue
         t.limits[0].recipients = 1000, 3600
         t.reload_limits()
-        t.until_arrived(flood, "the rest has left by itself")
-    # That has reloaded Postfix. The file of a delivery that was under way then stays until its next retry.
+        recipients = {recipient for sent in flood for recipient in sent.recipients}
+        t.until("the rest has left by itself", lambda: recipients <= sent_or_bounced(t), lambda: len(sent_or_bounced(t)))
+    # That has reloaded Postfix. If a delivery was under way then, its file and its notice wait for the next scan of the queue.
     t.finish(flush=t.with_slotshare)
 
 
