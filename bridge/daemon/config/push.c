@@ -18,7 +18,6 @@
  */
 #include "bridge/daemon/config/push.h"
 
-#include <ctype.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -52,33 +51,18 @@ static uint64_t saved_sent_hash(const struct state_saved *command) {
     return command->digest != STATE_NUMBER_UNUSED ? command->digest : NOT_SENDING;
 }
 
-/* The parser also ignores blanks that are not ASCII. */
-static bool is_indentation(const char *text, const char *end) {
-    while (text < end && (*text == ' ' || *text == '\t' || !isascii(*text))) {
-        text++;
+static void hash_unless_in_node_section(const struct conf_statement *statement, void *data) {
+    uint64_t *hash = data;
+
+    if (strcmp(statement->section, "[node]") != 0) {
+        const uint64_t both[] = {*hash, name_hash(statement->typed, strlen(statement->typed))};
+        *hash = name_hash((const char *)both, sizeof both);
     }
-    return text == end;
 }
 
 static uint64_t hash_without_node_section(const char *text, size_t size) {
-    static const char header[] = "[node]";
-    const char *end = text + size;
     uint64_t hash = 0;
-    bool is_in_node = false;
-
-    while (text < end) {
-        const char *newline = memchr(text, '\n', (size_t)(end - text));
-        const size_t length = (size_t)((newline != NULL ? newline + 1 : end) - text);
-        const char *bracket = memchr(text, '[', length);
-        if (bracket != NULL && is_indentation(text, bracket)) {
-            is_in_node = memmem(text, length, header, strlen(header)) == bracket;
-        }
-        if (!is_in_node) {
-            const uint64_t both[] = {hash, name_hash(text, length)};
-            hash = name_hash((const char *)both, sizeof both);
-        }
-        text += length;
-    }
+    (void)conf_visit_statements(text, size, hash_unless_in_node_section, &hash);
     return hash;
 }
 

@@ -339,7 +339,7 @@ class Limits(Case):
             self.reach(cluster.nodes, 2)
 
             for limits, is_kept in (None, True), (None, True), ("  " + limit(11), False):
-                b.write_config(cluster.config_of(b, limits).replace("[node]\n", "[node]\nlog_level = debug\n"))
+                b.write_config(cluster.config_of(b, limits).replace("[node]\n", "; for a day\n[node]\nlog_level = debug\n"))
                 b.kill()
                 b.start()
                 cluster.wait_sessions(workers)
