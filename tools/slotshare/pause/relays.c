@@ -20,7 +20,8 @@
 struct receiver_pauses {
     struct receiver_pause {
         struct pause_target target;
-        json_t *gaps; /* where its gaps go; NULL: nobody asks about it */
+        json_t *gaps;  /* where its gaps go; NULL: nobody asks about it */
+        json_t *notes; /* can be NULL */
     } * pause;
     size_t count;
     bool holds_all_mail;
@@ -65,24 +66,43 @@ static bool way_passes_domain(const json_t *way) {
     return field_is_true(answer_adapter_of_way(way), "passes_domain");
 }
 
-/* ---- a relay behind which limits still see the domain ---- */
+/* ---- the DNS ---- */
 
-/* In a child. Print whether a name has MX records, or nothing if the DNS does not tell. */
-static int print_whether_domain(const void *name) {
+/* In a child. Print a name's "hosts", and whether it "has_records"; nothing: the DNS is silent. */
+static int print_mx_hosts(const void *name) {
     struct mx_list mx = {0};
+    json_t *hosts = json_array();
     (void)dprintf(STDOUT_FILENO, "\n");
     const int status = mx_look_up("slotshare", name, /* server = */ NULL, &mx);
 
-    if (status == EX_OK || status == EX_NOHOST) {
-        (void)dprintf(STDOUT_FILENO, "%s", status == EX_OK && !mx.implicit ? "true" : "false");
+    for (size_t i = 0; i < mx.count; i++) {
+        (void)json_array_append_new(hosts, json_string(mx.host[i].name));
     }
+    json_t *answer =
+        json_pack("{s:o, s:b}", "hosts", hosts, "has_records", status == EX_OK && !mx.implicit);
+    if (status == EX_OK || status == EX_NOHOST) {
+        (void)json_dumpfd(answer, STDOUT_FILENO, 0);
+    }
+
+    json_decref(answer);
     free(mx.host);
     return status;
 }
 
+/* Return the answer of print_mx_hosts(), which lasts; NULL: there is none. */
+static const json_t *ask_dns(const char *name) {
+    static json_t *known; /* by name */
+    if (known == NULL) {
+        known = json_object();
+    }
+    if (json_object_get(known, name) == NULL) {
+        (void)json_object_set_new(known, name, server_query("the DNS", print_mx_hosts, name));
+    }
+    return json_object_get(known, name);
+}
+
 bool relays_name_is_domain(const char *name) {
-    const json_t *answer = server_query("the DNS", print_whether_domain, name);
-    return json_is_true(answer);
+    return field_is_true(ask_dns(name), "has_records");
 }
 
 /* A typed name stands for a domain and for an MX host. Only an MX record shows that the operator
@@ -95,10 +115,21 @@ static const json_t *ask_whether_hosts_are_domains(const struct pause_target *ta
         if (subject.kind == SUBJECT_HOST) {
             answer = name_is_pattern(subject.name)
                          ? json_false()
-                         : server_query("the DNS", print_whether_domain, subject.name);
+                         : json_object_get(ask_dns(subject.name), "has_records");
         }
     }
     return answer;
+}
+
+static bool pause_has_mx_host_of(const struct pause_target *target, const char *domain) {
+    const json_t *hosts = json_object_get(ask_dns(domain), "hosts");
+
+    for (size_t i = 0; i < json_array_size(hosts); i++) {
+        if (pause_target_covers(target, json_string_value(json_array_get(hosts, i)))) {
+            return true;
+        }
+    }
+    return false;
 }
 
 /* ---- the gaps ---- */
@@ -199,40 +230,6 @@ static bool holds_on_any_route(const json_t *way, const struct pause_target *tar
            (pause_names_relay(way, target) || json_is_true(ask_whether_hosts_are_domains(target)));
 }
 
-/* In a child. Print the MX hosts that the DNS gives for a domain. */
-static int print_mx_hosts(const void *domain) {
-    struct mx_list mx = {0};
-    json_t *hosts = json_array();
-    (void)dprintf(STDOUT_FILENO, "\n");
-    const int status = mx_look_up("slotshare", domain, /* server = */ NULL, &mx);
-
-    for (size_t i = 0; i < mx.count; i++) {
-        (void)json_array_append_new(hosts, json_string(mx.host[i].name));
-    }
-    (void)json_dumpfd(hosts, STDOUT_FILENO, 0);
-    json_decref(hosts);
-    free(mx.host);
-    return status;
-}
-
-static bool pause_has_mx_host_of(const struct pause_target *target, const char *domain) {
-    static json_t *known; /* the hosts, by domain */
-    if (known == NULL) {
-        known = json_object();
-    }
-    if (json_object_get(known, domain) == NULL) {
-        (void)json_object_set_new(known, domain, server_query("the DNS", print_mx_hosts, domain));
-    }
-
-    const json_t *hosts = json_object_get(known, domain);
-    for (size_t i = 0; i < json_array_size(hosts); i++) {
-        if (pause_target_covers(target, json_string_value(json_array_get(hosts, i)))) {
-            return true;
-        }
-    }
-    return false;
-}
-
 /* Return the first of these domains that a pause means; NULL: there is none. */
 static const char *find_paused_domain(const struct pause_target *target, const json_t *domains,
                                       bool asks_dns) {
@@ -253,12 +250,12 @@ static void judge_routed_domains(const struct bridge_client *client, const json_
                                  const struct receiver_pauses *pauses,
                                  const struct receiver_pause *pause) {
     enum { LOOKUPS_MAX = 25 };
-    const json_t *hops = json_object_get(routes_survey(field_text(way, "name")), "next_hops");
+    const json_t *survey = routes_survey(field_text(way, "name"));
     size_t lookups = 0;
     size_t i;
     const json_t *hop;
 
-    json_array_foreach(hops, i, hop) {
+    json_array_foreach(json_object_get(survey, "next_hops"), i, hop) {
         const json_t *domains = json_object_get(hop, "domains");
         const char *relay = field_text(hop, "name");
         if (any_pause_holds(pauses, relay)) {
@@ -274,6 +271,16 @@ static void judge_routed_domains(const struct bridge_client *client, const json_
                               field_text(way, "name"), domain, relay);
             return;
         }
+    }
+
+    const bool has_checked_all = lookups <= LOOKUPS_MAX && !field_is_true(survey, "omits_domains");
+    if (!has_checked_all && !pauses->holds_all_mail &&
+        !json_is_true(ask_whether_hosts_are_domains(&pause->target))) {
+        answer_add_remark(pause->notes, GAP_RELAY, json_string("slotshare explain DOMAIN"),
+                          "%s has routes for single domains, and not all of them are checked. If "
+                          "one sends this receiver's mail through a relay, that leaves. This shows "
+                          "a domain's route",
+                          field_text(way, "name"));
     }
 }
 
@@ -347,7 +354,7 @@ static json_t *add_gaps_of_way(const struct bridge_client *client, const json_t 
 /* ---- the answers ---- */
 
 void relays_add_gaps(const struct bridge_client *client, slotshare *handle, json_t *way,
-                     const struct pause_target *target, json_t *gaps) {
+                     const struct pause_target *target, json_t *gaps, json_t *notes) {
     struct receiver_pauses pauses;
     if (handle == NULL || target->name.kind != PAUSE_TO) {
         return;
@@ -357,6 +364,7 @@ void relays_add_gaps(const struct bridge_client *client, slotshare *handle, json
     for (size_t i = 0; i < pauses.count; i++) {
         if (pause_names_equal(&pauses.pause[i].target.name, &target->name)) {
             pauses.pause[i].gaps = gaps;
+            pauses.pause[i].notes = notes;
         }
     }
 

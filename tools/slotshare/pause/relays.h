@@ -10,9 +10,10 @@
 
 /** Ask the mail server of one of this host's ways of sending, append the gaps (answer.h) of one
  * pause, and set the way's "relay" to that of the pause's first domain, or to "".
- * @param handle  of the segment; can be NULL */
+ * @param handle  of the segment; can be NULL
+ * @param notes   gets one if some routes are not checked */
 void relays_add_gaps(const struct bridge_client *client, slotshare *handle, json_t *way,
-                     const struct pause_target *target, json_t *gaps);
+                     const struct pause_target *target, json_t *gaps, json_t *notes);
 
 /** Set "gaps" in each element of pauses_read(), with one question to each mail server. */
 void relays_set_gaps_of_pauses(const struct bridge_client *client, json_t *pauses);
