@@ -21,13 +21,16 @@ from records import Alarm, Event, Records, Submission
 README_LIMITS = re.search(r"(?s)## What you can limit.*?```ini\n(.*?)```", (SOURCE / "README.md").read_text())[1]
 INI = "/etc/slotshare/slotshare.ini"
 STATUS_S = 15
+COUNT_PER = {"host": "address", "sender": "sender"}
 
 
 def section(limit):
     hosts = f"{FIRST_MX[limit.receiver]} {limit.receiver}" if limit.receiver in FIRST_MX else limit.receiver
-    lines = [f'[limit "{limit.name}"]', f"hosts = {hosts}" if hosts else f"domains = {limit.domain}"]
-    if limit.per == "host":
-        lines.append("count_per = address")
+    lines = [f'[limit "{limit.name}"]']
+    if hosts or limit.domain:
+        lines.append(f"hosts = {hosts}" if hosts else f"domains = {limit.domain}")
+    if limit.per in COUNT_PER:
+        lines.append(f"count_per = {COUNT_PER[limit.per]}")
     if limit.window:
         lines.append(f"{limit.unit.removesuffix('s')}_rate = {limit.allowed}/{limit.window}s")
     else:
@@ -71,7 +74,10 @@ class Month:
         if number == 1:
             self.type(host, f"slotshare providers on; slotshare {self.plan.server} on")
             further = "".join(section(limit) for limit in self.plan.limits if limit not in LIMITS)
-            self.type(host, f"cat >>{INI} <<'END'\n{README_LIMITS}{further}END\nslotshare reload")
+            usual = README_LIMITS
+            if self.packages is self.options.old:  # an earlier release can lack some of the README's options
+                usual = "".join(section(limit) for limit in LIMITS if not limit.receiver)
+            self.type(host, f"cat >>{INI} <<'END'\n{usual}{further}END\nslotshare reload")
         else:
             if number == 2:  # the judge knows what faults cost with this timer, which `init` would raise for Exim
                 self.type(self.hosts[0], f"printf '[cluster]\\ndrain = 30\\n' >>{INI}")
