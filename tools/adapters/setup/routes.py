@@ -40,7 +40,7 @@ class Survey(NamedTuple):
     next_hops: Sequence[Hop] = ()
     is_complete: bool = False  # mail has no other next hop, as from a database or a pattern
     warnings: Sequence[dict[str, str]] = ()  # of settings by which held mail delays other mail; each has a "text" and a "command"
-    omits_domains: bool = False  # a database or a pattern can give a relay to a domain that no hop lists
+    lists_all_domains: bool = False  # no database or pattern can give a relay to a domain that no hop lists
 
 
 def search_path() -> str:

@@ -121,9 +121,7 @@ static const json_t *ask_whether_hosts_are_domains(const struct pause_target *ta
     return answer;
 }
 
-static bool pause_has_mx_host_of(const struct pause_target *target, const char *domain) {
-    const json_t *hosts = json_object_get(ask_dns(domain), "hosts");
-
+static bool pause_has_any_host(const struct pause_target *target, const json_t *hosts) {
     for (size_t i = 0; i < json_array_size(hosts); i++) {
         if (pause_target_covers(target, json_string_value(json_array_get(hosts, i)))) {
             return true;
@@ -230,15 +228,21 @@ static bool holds_on_any_route(const json_t *way, const struct pause_target *tar
            (pause_names_relay(way, target) || json_is_true(ask_whether_hosts_are_domains(target)));
 }
 
-/* Return the first of these domains that a pause means; NULL: there is none. */
+/* Return the first of these domains that a pause means; NULL: there is none.
+ * @param knows_all  becomes false if the MX hosts of one are unknown */
 static const char *find_paused_domain(const struct pause_target *target, const json_t *domains,
-                                      bool asks_dns) {
+                                      bool asks_dns, bool *knows_all) {
     for (size_t i = 0; i < json_array_size(domains); i++) {
         const char *domain = json_string_value(json_array_get(domains, i));
-        if (pause_target_covers(target, domain) ||
-            (asks_dns && pause_has_mx_host_of(target, domain))) {
+        if (pause_target_covers(target, domain)) {
             return domain;
         }
+
+        const json_t *hosts = asks_dns ? json_object_get(ask_dns(domain), "hosts") : NULL;
+        if (pause_has_any_host(target, hosts)) {
+            return domain;
+        }
+        *knows_all &= hosts != NULL;
     }
     return NULL;
 }
@@ -251,6 +255,7 @@ static void judge_routed_domains(const struct bridge_client *client, const json_
                                  const struct receiver_pause *pause) {
     enum { LOOKUPS_MAX = 25 };
     const json_t *survey = routes_survey(field_text(way, "name"));
+    bool knows_all = field_is_true(survey, "lists_all_domains");
     size_t lookups = 0;
     size_t i;
     const json_t *hop;
@@ -263,7 +268,8 @@ static void judge_routed_domains(const struct bridge_client *client, const json_
         }
 
         lookups += json_array_size(domains);
-        const char *domain = find_paused_domain(&pause->target, domains, lookups <= LOOKUPS_MAX);
+        const char *domain =
+            find_paused_domain(&pause->target, domains, lookups <= LOOKUPS_MAX, &knows_all);
         if (domain != NULL) {
             answer_add_remark(pause->gaps, GAP_RELAY, answer_pause_command(client, PAUSE_TO, relay),
                               "%s sends the mail for %s through %s. To pause all mail through "
@@ -273,11 +279,10 @@ static void judge_routed_domains(const struct bridge_client *client, const json_
         }
     }
 
-    const bool has_checked_all = lookups <= LOOKUPS_MAX && !field_is_true(survey, "omits_domains");
-    if (!has_checked_all && !pauses->holds_all_mail &&
+    if (pause->notes != NULL && !knows_all && !pauses->holds_all_mail &&
         !json_is_true(ask_whether_hosts_are_domains(&pause->target))) {
         answer_add_remark(pause->notes, GAP_RELAY, json_string("slotshare explain DOMAIN"),
-                          "%s has routes for single domains, and not all of them are checked. If "
+                          "%s can have routes for single domains, and not all are checked. If "
                           "one sends this receiver's mail through a relay, that leaves. This shows "
                           "a domain's route",
                           field_text(way, "name"));

@@ -354,7 +354,7 @@ class Router:
 
     def survey(self) -> Survey:
         entries, is_complete = self.list_entries("transport_maps")
-        omits_domains = not is_complete
+        lists_all_domains = is_complete
         direct = []
         for key, entry in list(entries.items()):
             # A transport without a next hop sends straight to the domain of its key.
@@ -380,7 +380,7 @@ class Router:
         # Without a relayhost, mail for relay_domains goes straight to them.
         if not self.setting("relayhost") or self.setting("multi_instance_directories"):
             is_complete = False
-        return Survey(relays + direct, is_complete, omits_domains=omits_domains)
+        return Survey(relays + direct, is_complete, lists_all_domains=lists_all_domains)
 
 
 def rate_delay_warnings() -> list[dict[str, str]]:
