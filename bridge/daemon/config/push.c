@@ -199,8 +199,8 @@ static int store_pushed_file(struct daemon *daemon, const struct config_version 
         return text_format_error(error, size, "out of memory");
     }
 
-    /* Keep the text that is replaced. A failure only costs the check of
-     * daemon_describe_reverted_changes(). */
+    /* Keep the text that is replaced. After a failure, any edit ends the use of the pushed file,
+     * and daemon_describe_reverted_changes() has nothing to compare. */
     const char *replaced = daemon->last_good.text;
     if (replaced != NULL) {
         (void)state_store(daemon->state, STATE_REPLACED, STATE_NUMBER_UNUSED, STATE_NUMBER_UNUSED,
