@@ -5,8 +5,10 @@ The mail in question goes from Bob to partner.example. A bystander shares nothin
 window of an hour or a day, and connections stay open until the scene lets them go, so no state passes with time."""
 
 import collections
+import glob
 import math
 import shlex
+import shutil
 import subprocess
 import threading
 import time
@@ -64,11 +66,19 @@ class Scene(Stage):
         self.start(bridge=True, **self.settings())
         for server in self.servers * (self.options.nodes > 1):
             self.until("the cluster is ready", server.bridge.has_session)
+        self.share_reports_of_haraka()
 
         self.asked = self.servers[-1]
         has_own_counter = self.counts_by_address() and setup.address == "public"
         self.busy = self.servers[0] if "another" in setup.hosts and not has_own_counter else self.asked
         self.address = f"10.0.{self.asked.host.number}.5" if setup.address == "private" else self.asked.host.addresses[0]
+
+    def share_reports_of_haraka(self):
+        """These hosts see each other's processes, and would take a Haraka without a report for one without the plugin."""
+        reports = [path for server in self.servers for path in glob.glob(server.host.path("/run/slotshare/haraka-*.json"))]
+        for server in self.servers * (self.options.nodes > 1):
+            for number, path in enumerate(reports):
+                shutil.copy(path, server.host.path(f"/run/slotshare/haraka-{number}.json"))
 
     def write_limits(self):
         """The hosts exist now, and slotshare has not looked at their routes yet."""
