@@ -13,6 +13,7 @@
  * daemon, the time since which it holds (daemon_condition_has_lasted()).
  */
 #include <limits.h>
+#include <stdio.h>
 #include <string.h>
 #include <sys/stat.h>
 #include <time.h>
@@ -338,8 +339,18 @@ static void check_membership(struct daemon *daemon, struct problem_list *out) {
     problem_add_if_certificates_expire(out, net_certificates_expiry(daemon->net));
 }
 
+/* A reload would end the use of a pushed file, also after an edit of [node] alone. */
+static void write_command_that_loads_file(const struct daemon *daemon, char out[PROBLEM_PART_MAX]) {
+    if (!daemon->conf->clustered) {
+        problem_write_reload_command(daemon->config_path, out);
+        return;
+    }
+    (void)snprintf(out, PROBLEM_PART_MAX, "%s",
+                   daemon->push.used ? "systemctl restart slotshare-bridge" : "slotshare reload");
+}
+
 void health_check_local(struct daemon *daemon, struct problem_list *out) {
-    char reload_command[PROBLEM_PART_MAX];
+    char load_command[PROBLEM_PART_MAX];
     const struct problem_facts refused_facts = {
         .kind = "file-refused",
         .level = PROBLEM_WARNING,
@@ -347,9 +358,9 @@ void health_check_local(struct daemon *daemon, struct problem_list *out) {
         .advice = daemon->last_good.closes_mail
                       ? "such hours are in force, and hold that mail; after you have corrected them"
                       : "the last good one applies; after you have corrected it",
-        .command = daemon->conf->clustered ? "slotshare reload" : reload_command};
+        .command = load_command};
 
-    problem_write_reload_command(daemon->config_path, reload_command);
+    write_command_that_loads_file(daemon, load_command);
     problem_list_init(out, daemon->conf->clustered ? daemon->conf->node : "");
     sampler_get_problems(daemon->sampler, out);
     daemon_health_add_quota_problems(daemon, out);

@@ -338,6 +338,12 @@ class Limits(Case):
             a.ask("reload", "--all", "--wait", "0")
             self.reach(cluster.nodes, 2)
 
+            b.write_config(cluster.config_of(b).replace("[node]\n", "[node]\nlog_level = loud\n"))
+            b.kill()
+            b.start()
+            advice = wait_for("the refusal", lambda: [one["command"] for one in b.status()["trouble"] if one["kind"] == "file-refused"])
+            self.assertEqual(advice, ["systemctl restart slotshare-bridge"])
+
             for limits, is_kept in (None, True), (None, True), ("  " + limit(11), False):
                 b.write_config(cluster.config_of(b, limits).replace("[node]\n", "; for a day\n[node]\nlog_level = debug\n"))
                 b.kill()
