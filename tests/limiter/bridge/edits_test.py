@@ -9,9 +9,9 @@ import dataclasses
 import json
 import os
 import random
-import re
 import signal
 import subprocess
+import time
 import unittest
 import urllib.request
 from pathlib import Path
@@ -234,7 +234,9 @@ class SingleHost(Site):
             with browser.open(f"http://127.0.0.1:{self.port}/{path}") as page:
                 found[path] = page.read().decode()
             if path.startswith("page.json"):  # its log has the names of the time, and so the former ones until the edit
-                found[path] = re.sub(r'"events":\[.*"config_committed".*?}', "", found[path])
+                data = json.loads(found[path])
+                data["events"] = [event for event in data.get("events", ()) if event["time_ms"] > self.edited_ms]
+                found[path] = json.dumps(data)
         return found
 
     def test_operators_see_only_the_new_names(self):
@@ -247,6 +249,7 @@ class SingleHost(Site):
             found = json.loads(self.type("explain", "--host", HOST, "--sender", "bob", "--json"))["counters"]
             return {row["counter"]: row["cluster_in_use"] for row in found if "limit:" in row["counter"]}
         wait_for("the whole usage", lambda: usage() == {"limit:newrelay,messages": 4, "limit:newplan,sender:bob,messages": 4})
+        self.edited_ms = time.time() * 1000
         self.send(1)
         wait_for("the problem",
                  lambda: not self.leaves(self.first, 0.3) and "limit:newplan,sender:bob,messages" in self.answers()["problems"])
